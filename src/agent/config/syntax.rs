@@ -112,6 +112,14 @@ impl Reader<'_> {
                     path.push(self.name(&block.ident));
                     path.extend(block.labels.iter().map(|label| label.as_str().to_owned()));
                     self.body(&block.body, &path)?;
+                    if block.body.is_empty()
+                        && !schema::has_below(&path)
+                        && schema::find(&path).is_none()
+                    {
+                        // Nothing in it would be refused, so the block itself is.
+                        let place = self.place(block.span());
+                        self.found.push(Setting { path, value: Value::Null, place });
+                    }
                 }
             }
         }

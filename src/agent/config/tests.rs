@@ -313,3 +313,12 @@ fn a_server_of_several_has_certificates_and_keeps_what_it_agreed_to() {
     let error = settled(both).unwrap_err().to_string();
     assert!(error.contains("a cluster of its own"), "{error}");
 }
+
+#[test]
+fn a_misspelt_block_is_refused_also_when_it_is_empty() {
+    let error = settled("\nservr {}").unwrap_err().to_string();
+    assert!(error.contains("agent.hcl:2:1") && error.contains("`server`"), "{error}");
+    let known =
+        "ui {}\nplugin \"docker\" {}\nplugin \"exec\" {\n config {}\n}\nclient {\n meta {}\n}";
+    settled(known).unwrap();
+}
