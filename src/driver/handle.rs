@@ -28,7 +28,7 @@ use super::shim::launch::Program;
 use super::shim::records::{Records, Report, Running, Task, Workload};
 use super::shim::streams;
 use super::{DriverError, TaskStats, mock};
-use crate::sys::tree;
+use crate::sys::{clock, tree};
 
 /// When something is tried again that the machine had no means for.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl ExitResult {
     }
 
     fn lost(why: &str) -> Self {
-        let finished_at = crate::sys::clock::unix_nanos();
+        let finished_at = clock::unix_nanos();
         Self { exit_code: 1, signal: 0, oom_killed: false, err: Some(why.to_owned()), finished_at }
     }
 
@@ -157,6 +157,15 @@ impl TaskHandle {
             Inner::Shim(task) => task.signal(signal),
             Inner::Mock(task) => task.signal(signal),
         }
+    }
+
+    /// Has the task killed if it still runs after `time`, whether an agent is there by then or not.
+    pub fn kill_after(&self, time: Duration) -> Result<(), DriverError> {
+        let Inner::Shim(task) = &self.0 else { return Ok(()) };
+        task.kill_after(time).map_err(|source| {
+            let StoredHandle { task, state: path, .. } = task.stored.clone();
+            DriverError::State { task, doing: "write", path, source }
+        })
     }
 
     /// Kills every process of the task. Returns when they are gone; [`Self::wait`] tells the rest.
@@ -387,6 +396,13 @@ impl ShimTask {
             signal,
             source,
         })
+    }
+
+    fn kill_after(&self, time: Duration) -> io::Result<()> {
+        self.records.write_deadline(clock::uptime().saturating_add(time))?;
+        // The one signal that a shim waits for, also one of an older binary. One that comes later reads it by itself.
+        let shim = Process::open(self.records.running()?.shim)?;
+        shim.map_or(Ok(()), |shim| shim.signal(libc::SIGCHLD))
     }
 
     async fn kill(&self) -> Result<(), DriverError> {

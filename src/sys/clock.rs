@@ -1,6 +1,8 @@
 //! ◇ The only reader of the clocks. Decisions get the time as an argument.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use nix::time::ClockId;
 
 /// Wall-clock time in nanoseconds since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "this is the one place that reads the wall clock")]
@@ -16,6 +18,12 @@ pub fn unix_nanos() -> i64 {
 )]
 pub fn monotonic() -> Instant {
     Instant::now()
+}
+
+/// The same clock as all processes of this boot read it, for a deadline that another one keeps.
+pub fn uptime() -> Duration {
+    // Every Linux has that clock.
+    ClockId::CLOCK_MONOTONIC.now().map(Duration::from).unwrap_or_default()
 }
 
 /// Both clocks at a moment: the one that people and time servers set, and the one that only goes on.
@@ -50,7 +58,7 @@ mod tests {
         let first = Reading::now();
         let later = |passed: u64, wall: i64| Reading {
             wall: first.wall + wall * SECOND,
-            steady: first.steady + std::time::Duration::from_secs(passed),
+            steady: first.steady + Duration::from_secs(passed),
         };
         assert_eq!(later(60, 60).set_since(first), 0);
         assert_eq!(later(60, 3660).set_since(first), 3600);

@@ -467,12 +467,12 @@ impl Runner {
 
     fn send_kill_signal(&mut self) {
         let Some(handle) = &self.handle else { return };
-        match handle.signal(self.row.kill_signal) {
-            Ok(()) => self.row.asked_at = site::now(),
-            // It ended in this moment, or cannot be reached: then SIGKILL follows.
-            Err(error) => {
-                tracing::debug!(alloc = %self.alloc.id, task = %self.task, error = %report::chain(&error), "kill signal");
-            }
+        let limit = terms(&self.site, &self.alloc, &self.task).kill_timeout.to_std();
+        let asked =
+            handle.signal(self.row.kill_signal).inspect(|()| self.row.asked_at = site::now());
+        // It ended in this moment, or cannot be reached: then SIGKILL follows from here.
+        if let Err(error) = asked.and_then(|()| handle.kill_after(limit)) {
+            tracing::debug!(alloc = %self.alloc.id, task = %self.task, error = %report::chain(&error), "kill signal");
         }
     }
 

@@ -18,7 +18,8 @@
 //!
 //! The shim has no socket and serves no requests. The agent signals the task through a pidfd, kills it through
 //! its cgroup, runs commands in it through a process of its own ([`exec`]), and learns of its end by the shim's
-//! pidfd and the record: all of that works whether or not this shim, or an earlier agent, is alive.
+//! pidfd and the record: all of that works whether or not this shim, or an earlier agent, is alive. One thing it leaves to the
+//! shim: when a task that was told to end is killed (`deadline.json`), since the agent may be gone by then.
 //!
 //! Output goes through fifos that the task holds open for reading too: without a shim the task blocks on a full
 //! pipe instead of dying of SIGPIPE, and the next shim reads on where the last one stopped. The agent holds the

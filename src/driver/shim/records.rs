@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
@@ -81,6 +82,15 @@ impl Records {
 
     pub(in crate::driver) fn exited(&self) -> io::Result<ExitResult> {
         self.read("exit.json")
+    }
+
+    /// The [uptime](crate::sys::clock::uptime) at which a task that was told to end is killed.
+    pub(super) fn deadline(&self) -> io::Result<Duration> {
+        self.read("deadline.json")
+    }
+
+    pub(in crate::driver) fn write_deadline(&self, uptime: Duration) -> io::Result<()> {
+        self.replace("deadline.json", &uptime)
     }
 
     pub(in crate::driver) fn write_task(&self, task: &Task) -> io::Result<()> {

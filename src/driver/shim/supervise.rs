@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::AsFd as _;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -13,7 +14,7 @@ use super::streams::Streams;
 use crate::driver::cgroup::Cgroup;
 use crate::driver::handle::ExitResult;
 use crate::driver::process::{Ending, Process};
-use crate::sys::clock::unix_nanos;
+use crate::sys::clock::{unix_nanos, uptime};
 
 /// A task that runs, and all that is needed until it does not.
 pub(super) struct Supervised {
@@ -48,7 +49,14 @@ pub(super) fn supervise(mut supervised: Supervised) -> io::Result<()> {
 }
 
 fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) -> Option<Ending> {
+    let mut deadline = supervised.records.deadline().ok();
     loop {
+        if deadline.take_if(|at| *at <= uptime()).is_some()
+            && let Some(process) = &supervised.process
+        {
+            // It fails for one that has ended. What it leaves dies with it.
+            drop(process.signal(libc::SIGKILL));
+        }
         // First, not after the poll: a child may have ended before its signal was blocked.
         let reaped = reap(supervised.running.task.pid);
         if supervised.is_child && reaped.is_some() {
@@ -69,13 +77,14 @@ fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) ->
         fds.extend(
             supervised.streams.pumps.iter().map(|pump| PollFd::new(pump.fd(), PollFlags::POLLIN)),
         );
-        if poll(&mut fds, PollTimeout::NONE).is_err() {
+        if poll(&mut fds, deadline.map_or(PollTimeout::NONE, time_until)).is_err() {
             continue;
         }
         let ready: Vec<bool> = fds.iter().map(|fd| fd.any().unwrap_or(true)).collect();
         drop(fds);
         if ready.first() == Some(&true) {
             while let Ok(Some(_)) = children.read_signal() {}
+            deadline = supervised.records.deadline().ok();
         }
         let mut at = first_pump;
         supervised.streams.pumps.retain_mut(|pump| {
@@ -84,6 +93,12 @@ fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) ->
             stays
         });
     }
+}
+
+/// Rounded up: poll(2) counts in milliseconds.
+fn time_until(deadline: Duration) -> PollTimeout {
+    let left = deadline.saturating_sub(uptime()).as_millis() + 1;
+    PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)
 }
 
 /// Takes every dead child away and returns how the one with this pid ended. Orphans of the task are ours too.

@@ -80,6 +80,41 @@ fn an_agent_that_is_told_to_stop_while_it_stops_many_tasks_leaves_nothing_of_the
     assert!(!Path::new("/sys/class/net").join(bridge).exists());
 }
 
+#[test]
+fn a_task_that_ignores_its_signal_is_killed_also_while_no_agent_runs() {
+    if !is_root("a_task_that_ignores_its_signal_is_killed_also_while_no_agent_runs") {
+        return;
+    }
+    let job = r#"
+job "deaf" {
+  group "app" {
+    task "main" {
+      driver       = "raw_exec"
+      kill_timeout = "3s"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "trap '' INT TERM; echo $$; exec sleep 600"]
+      }
+    }
+  }
+}
+"#;
+    let mut agent = Agent::start();
+    agent.ok(&["job", "run", "-detach", &agent.job("deaf.hcl", job)]);
+    let alloc = agent.alloc_with("deaf", "running");
+    let pid: u32 =
+        eventually("it is deaf", || agent.ok(&["alloc", "logs", &alloc]).trim().parse().ok());
+    agent.ok(&["job", "stop", "-detach", "deaf"]);
+    eventually("it was told", || {
+        agent.ok(&["alloc", "status", &alloc]).contains("Killing").then_some(())
+    });
+    agent.kill();
+    eventually("it is killed", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+    agent.launch();
+    assert_eq!(agent.alloc_with("deaf", "complete"), alloc);
+    assert!(agent.ok(&["alloc", "status", &alloc]).contains("Exit Code: 137"));
+}
+
 /// An agent that keeps nothing, with its files in `dir`.
 fn trial(dir: &Path, agent: &Agent, [http, rpc]: [u16; 2]) -> Child {
     let config = dir.join("trial.hcl");
