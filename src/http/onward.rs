@@ -27,7 +27,7 @@ use crate::state::Watch;
 use crate::sys::clock;
 
 /// How long a request waits while the servers choose a leader, which takes up to two seconds. Nomad: as `rpc_hold_timeout`.
-const HOLD: Duration = Duration::from_secs(5);
+pub const HOLD: Duration = Duration::from_secs(5);
 /// How soon it is tried again.
 const AGAIN: Duration = Duration::from_millis(50);
 /// How long other servers are asked after one that has none and waits for none: it may be cut off from two that go on.
@@ -66,7 +66,7 @@ pub struct Unanswered {
     pub text: String,
     /// Whether it was on its way: what it asked for may have been done all the same.
     pub was_sent: bool,
-    /// Whether a server was asked that has waited for a leader as long as is of use.
+    /// Whether a leader, or any server, has been waited for as long as is of use.
     pub is_lost: bool,
 }
 

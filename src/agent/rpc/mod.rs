@@ -28,6 +28,7 @@ pub(super) mod listen;
 pub(super) mod node_calls;
 pub(super) mod nodes;
 pub(super) mod others;
+mod outage;
 pub(super) mod peers;
 pub(super) mod renewed;
 pub(super) mod renewing;

@@ -31,6 +31,8 @@ use crate::sys::tasks::Tasks;
 
 /// How long a leader that was replaced may still take to say what became of a change.
 const LAST_WORD: Duration = Duration::from_millis(500);
+/// How long servers are dialled for a request when none was reached for long: they may be back this moment.
+const GLANCE: Duration = Duration::from_millis(400);
 /// No refusal is longer.
 const LONGEST_REFUSAL: usize = 64 * 1024;
 
@@ -131,8 +133,7 @@ impl Others {
     ) -> Result<Response<api::Body>, Unanswered> {
         let (line, moved, replaced) = loop {
             let (mut moved, replaced) = (self.way.moved(), self.way.replaced());
-            let line = self.way.line().await;
-            let line = line.map_err(|error| Unanswered::unsent(no_leader(&error)))?;
+            let line = self.line().await?;
             // Or it may be the way to who leads since, who is not to be left.
             if (&mut moved).now_or_never().is_none() {
                 break (line, moved, replaced);
@@ -178,6 +179,16 @@ impl Others {
         }
         let text = no_leader(&error);
         Err(Unanswered { text, was_sent, is_lost })
+    }
+
+    async fn line(&self) -> Result<Line, Unanswered> {
+        let outage = self.servers.outage.lasting();
+        let is_lost = outage.is_some();
+        let line = match outage {
+            Some(why) => tokio::time::timeout(GLANCE, self.way.line()).await.unwrap_or(Err(why)),
+            None => self.way.line().await,
+        };
+        line.map_err(|error| Unanswered { is_lost, ..Unanswered::unsent(no_leader(&error)) })
     }
 
     async fn ask_node(

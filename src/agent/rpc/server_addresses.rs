@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::outage::Outage;
 use crate::sys::fs::write_atomic;
 
 /// More servers than any cluster has.
@@ -21,6 +22,7 @@ pub(in crate::agent) struct ServerAddresses {
     /// Whether the servers want to know who asks.
     have_acl: Arc<AtomicBool>,
     file: Option<Arc<Path>>,
+    pub(super) outage: Outage,
 }
 
 /// What is kept.
@@ -50,7 +52,13 @@ impl ServerAddresses {
         let told = watch::channel(told).0;
         // Nothing opens because somebody wrote another address: the servers there will say.
         let have_acl = Arc::new(AtomicBool::new(kept.have_acl));
-        Self { configured: configured.into(), told, have_acl, file: file.map(Into::into) }
+        Self {
+            configured: configured.into(),
+            told,
+            have_acl,
+            file: file.map(Into::into),
+            outage: Outage::default(),
+        }
     }
 
     /// Whether the servers want to know who asks, as they said last.

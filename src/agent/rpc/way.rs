@@ -15,6 +15,7 @@ use super::server_addresses::ServerAddresses;
 use super::tls::Tls;
 use crate::http::onward::NO_LEADER;
 use crate::raft::{Leadership, RaftHandle};
+use crate::sys::clock;
 use crate::sys::report::Kind;
 use crate::sys::tasks::Tasks;
 
@@ -161,8 +162,18 @@ impl AnyServer {
         if let Some(line) = current.line.as_ref().filter(|line| !line.is_closed()) {
             return Ok(line.clone());
         }
+        let began = clock::monotonic();
+        let dialled = self.dial(current.place).await;
+        self.servers.outage.note(began, dialled.as_ref().err());
+        let (place, line) = dialled?;
+        *current = Current { place, line: Some(line.clone()) };
+        Ok(line)
+    }
+
+    /// Who answers first, with its place in the list. It begins with the one at `first`.
+    async fn dial(&self, first: usize) -> Result<(usize, Line), RpcError> {
         let mut failures: Vec<RpcError> = Vec::new();
-        let (addresses, first) = (self.servers.all(), current.place);
+        let addresses = self.servers.all();
         let mut places = (0..addresses.len()).map(|turn| (first + turn) % addresses.len());
         let dial = |place: usize| {
             let dialled = Line::dial(&addresses[place], &self.tls, &self.tasks);
@@ -179,10 +190,7 @@ impl AnyServer {
                 }
             };
             match answered {
-                Some((place, Ok(line))) => {
-                    *current = Current { place, line: Some(line.clone()) };
-                    return Ok(line);
-                }
+                Some((place, Ok(line))) => return Ok((place, line)),
                 Some((_, Err(error))) => {
                     failures.push(error);
                     dialled.extend(places.next().map(dial));

@@ -142,3 +142,18 @@ fn a_server_that_lost_its_disk_is_one_of_three_again() {
     servers[0].ok(&["var", "put", "b", "k=v"]);
     assert_eq!(servers[2].ok(&["var", "get", "-item", "k", "a"]), "v");
 }
+
+#[test]
+fn a_node_that_reaches_no_server_says_so_without_waiting() {
+    let Some(lan) = Lan::new("a_node_that_reaches_no_server_says_so_without_waiting") else {
+        return;
+    };
+    let mut server = lan.server();
+    let client = lan.client_of(&server);
+    server.kill();
+    let refused = refuses_at_once(&client, &["var", "put", "a", "k=v"]);
+    assert!(refused.contains("server at 10.88.0.1:4647"), "{refused}");
+    server.launch();
+    server.answers();
+    client.ok(&["var", "put", "a", "k=v"]);
+}
