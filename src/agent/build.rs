@@ -128,10 +128,7 @@ pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
     let wire = tls.transpose()?.map(|tls| Wire::new(&config, tls, tasks.clone()));
     let preparing = prepare(&config, &claim)?;
     let server = match &config.server {
-        Some(role) => {
-            let raft = open_raft(&config, role, wire.as_ref()).await?;
-            Some(Server::start(raft, server_config(&config, role, wire.as_ref())?, stop))
-        }
+        Some(role) => Some(start_server(&config, role, wire.as_ref(), stop).await?),
         None => None,
     };
     let (node, mut client) = match preparing {
@@ -403,6 +400,22 @@ fn make_dir(config: &Config) -> anyhow::Result<()> {
         .mode(0o711)
         .create(&config.data_dir)
         .with_context(|| format!("make the directory {}", config.data_dir.display()))
+}
+
+async fn start_server(
+    config: &Config,
+    role: &ServerRole,
+    wire: Option<&Wire>,
+    stop: &Stop,
+) -> anyhow::Result<Server> {
+    let raft = open_raft(config, role, wire).await?;
+    let server = Server::start(raft, server_config(config, role, wire)?, stop);
+    if !config.ephemeral {
+        let file = server.directory().join("management.token");
+        let kept = server.keep_management_token(file.clone());
+        kept.with_context(|| format!("write the management token into {}", file.display()))?;
+    }
+    Ok(server)
 }
 
 async fn open_raft(

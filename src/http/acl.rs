@@ -31,6 +31,9 @@ pub(super) async fn route(
     let write = matches!(*method, Method::PUT | Method::POST);
     match path.split_once('/').unwrap_or((path, "")) {
         ("bootstrap", "") if write => acl_tokens::bootstrap(cx, query, sent).await,
+        ("rotate", "") if write => {
+            cx.server()?.rotate_management_token().await.map(answer::done).map_err(refused)
+        }
         ("policies", "") if *method == Method::GET => policies(cx, query).await,
         ("policy", "self") if *method == Method::GET => own_policies(cx, query).await,
         ("policy", name) => policy(cx, method, query, name, sent).await,
@@ -43,7 +46,7 @@ pub(super) async fn route(
             | "identity",
             _,
         ) => Err(HttpError::later(path)),
-        ("bootstrap" | "policies" | "roles", "") => Err(HttpError::method()),
+        ("bootstrap" | "rotate" | "policies" | "roles", "") => Err(HttpError::method()),
         _ => Err(HttpError::nowhere()),
     }
 }

@@ -76,7 +76,7 @@ async fn enter(
     }
     match server {
         Some(server) => {
-            let own = HeaderValue::from_str(server.keyring().management_token().reveal());
+            let own = HeaderValue::from_str(server.management_token().reveal());
             request.headers_mut().extend(own.ok().map(|own| (TOKEN, own)));
         }
         None if is_about_this_machine(request.uri()) => {

@@ -32,7 +32,8 @@ fn view(table: RowTable, row: &Value) -> Value {
         | RowTable::AutopilotConfig
         | RowTable::ScalingPolicies
         | RowTable::ScalingEvents
-        | RowTable::PeriodicLaunches => json!({}),
+        | RowTable::PeriodicLaunches
+        | RowTable::Salts => json!({}),
     };
     for (key, value) in defaults.as_object().into_iter().flatten() {
         if view.get(key).is_none() {
@@ -66,7 +67,8 @@ pub(super) fn seen_with(rows: RowTable, key: &str) -> Right<'_> {
         | RowTable::AutopilotConfig
         | RowTable::ScalingPolicies
         | RowTable::ScalingEvents
-        | RowTable::PeriodicLaunches => Right::Management,
+        | RowTable::PeriodicLaunches
+        | RowTable::Salts => Right::Management,
     }
 }
 

@@ -3,7 +3,8 @@
 //! A root key is opened where it is used: that costs a microsecond, and so none is kept and none can be an old one.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::watch;
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 
@@ -72,19 +73,24 @@ impl KeyringError {
 /// Makes root keys, seals and opens with them. Clones are the same one.
 #[derive(Debug, Clone)]
 pub struct Keyring {
-    /// Changes once at most, before there is anything that it sealed. Locked for moments only.
-    master: Arc<Mutex<KeyEncryptionKey>>,
+    /// Changes once at most, before there is anything that it sealed.
+    master: watch::Sender<KeyEncryptionKey>,
     pub(super) rsa: RsaKeys,
 }
 
 impl Keyring {
     /// A keyring whose root keys are sealed with `master`.
     pub fn new(master: KeyEncryptionKey) -> Self {
-        Self { master: Arc::new(Mutex::new(master)), rsa: RsaKeys::default() }
+        Self { master: watch::Sender::new(master), rsa: RsaKeys::default() }
     }
 
     pub(super) fn master(&self) -> KeyEncryptionKey {
-        self.master.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.master.borrow().clone()
+    }
+
+    /// Changes when another key is [adopted](Self::adopt).
+    pub fn follow(&self) -> watch::Receiver<KeyEncryptionKey> {
+        self.master.subscribe()
     }
 
     /// What another server of the same cluster needs to open what is sealed here. Nobody else may see it.
@@ -92,15 +98,15 @@ impl Keyring {
         self.master().text()
     }
 
-    /// The secret that opens everything, on every server of the cluster.
-    pub fn management_token(&self) -> Secret {
-        self.master().management_token()
+    /// The secret that opens everything, on every server of the cluster. Each `salt` gives another.
+    pub fn management_token(&self, salt: &str) -> Secret {
+        self.master().management_token(salt)
     }
 
     /// Takes what another server shared in place of the own key, and keeps it in `directory`.
     pub fn adopt(&self, directory: &Path, shared: &str) -> Result<(), FileError> {
         let master = KeyEncryptionKey::replace(directory, shared)?;
-        *self.master.lock().unwrap_or_else(PoisonError::into_inner) = master;
+        self.master.send_replace(master);
         Ok(())
     }
 

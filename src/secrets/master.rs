@@ -39,15 +39,6 @@ pub enum FileError {
         #[source]
         source: io::Error,
     },
-    /// The file with the management token could not be made.
-    #[error("management token `{}`: write", path.display())]
-    Token {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: io::Error,
-    },
     /// Others can read it.
     #[error(
         "key-encryption key `{}`: others than its owner may read it; `chmod 600 {}`",
@@ -72,9 +63,6 @@ pub enum FileError {
     Shared,
 }
 
-/// The file beside it with the secret that opens everything, for those who look after the servers.
-const TOKEN: &str = "management.token";
-
 /// The key that root keys are sealed with.
 #[derive(Debug, Clone)]
 pub struct KeyEncryptionKey {
@@ -88,14 +76,8 @@ impl KeyEncryptionKey {
         Self::new(Key(random()))
     }
 
-    /// The one in `directory`, which is made when there is none, and so is the file with the management token.
+    /// The one in `directory`, which is made when there is none.
     pub fn open(directory: &Path) -> Result<Self, FileError> {
-        let key = Self::open_key(directory)?;
-        key.write_token(directory)?;
-        Ok(key)
-    }
-
-    fn open_key(directory: &Path) -> Result<Self, FileError> {
         let path = directory.join(FILE);
         match std::fs::read_to_string(&path) {
             Ok(text) => {
@@ -118,28 +100,17 @@ impl KeyEncryptionKey {
     pub(super) fn replace(directory: &Path, shared: &str) -> Result<Self, FileError> {
         let key = read(shared).ok_or(FileError::Shared)?;
         key.write(&directory.join(FILE))?;
-        key.write_token(directory)?;
         Ok(key)
     }
 
     /// A secret that opens everything. It follows from the key, so all servers of a cluster know it, also when nothing of
-    /// their state is left, and nobody can take it from those who can read the key anyway.
-    pub(super) fn management_token(&self) -> Secret {
+    /// their state is left, and nobody can take it from those who can read the key anyway. Each `salt` gives another.
+    pub(super) fn management_token(&self, salt: &str) -> Secret {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.key.0);
-        let tag = hmac::sign(&key, b"stead management token");
+        let tag = hmac::sign(&key, format!("stead management token{salt}").as_bytes());
         let mut bytes = [0; 16];
         bytes.copy_from_slice(&tag.as_ref()[..16]);
         uuid::Builder::from_random_bytes(bytes).into_uuid().to_string().into()
-    }
-
-    fn write_token(&self, directory: &Path) -> Result<(), FileError> {
-        let (path, token) = (directory.join(TOKEN), self.management_token());
-        let text = format!("{}\n", token.reveal());
-        if std::fs::read_to_string(&path).is_ok_and(|known| known == text) {
-            return Ok(());
-        }
-        write_atomic(&path, text.as_bytes(), 0o600)
-            .map_err(|source| FileError::Token { path, source })
     }
 
     fn write(&self, path: &Path) -> Result<(), FileError> {
@@ -179,11 +150,9 @@ mod tests {
         let made = KeyEncryptionKey::open(dir.path()).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         let again = KeyEncryptionKey::open(dir.path()).unwrap();
-        assert_eq!(made.management_token(), again.management_token());
-        assert_ne!(made.management_token(), KeyEncryptionKey::in_memory().management_token());
-        let token = dir.path().join(TOKEN);
-        assert_eq!(std::fs::metadata(&token).unwrap().permissions().mode() & 0o777, 0o600);
-        assert!(made.management_token().is(std::fs::read_to_string(token).unwrap().trim()));
+        assert_eq!(made.management_token(""), again.management_token(""));
+        assert_ne!(made.management_token(""), KeyEncryptionKey::in_memory().management_token(""));
+        assert_ne!(made.management_token(""), made.management_token("salt"));
         assert_eq!((made.id, made.key.0), (again.id, again.key.0));
 
         std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();

@@ -8,7 +8,7 @@
 //!
 //! - [`KeyEncryptionKey`] (◇): made once, in a file that only its owner can read. It never enters the state, so a copy of
 //!   the state, of the log or of a snapshot tells nothing. Servers that found a cluster share one.
-//!   The management token follows from it, and stands in a file beside it for whoever is root there.
+//!   The management token follows from it.
 //! - [`Keyring`] (◇): makes root keys, seals and opens items with them. `cipher.rs` (◆) is how.
 //! - `passphrase.rs` (◇): the key-encryption key, as it may stand in a snapshot.
 //! - `signing.rs` (◇): the keyring signs tokens and tells the public keys. [`token`] (◆) is what they say and how they are

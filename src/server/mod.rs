@@ -14,6 +14,7 @@
 //!   happen.
 //! - `evals.rs`, `worker.rs`, `rollouts.rs`, `drains.rs`, `nodes.rs`, `launches.rs`, `collect.rs`: make it happen.
 //! - `rotations.rs`: makes the first root key, and seals variables again when theirs is to be retired.
+//! - `management.rs`: the token of root, and its file.
 //! - `restore.rs`: a snapshot takes the place of the state; the loops rest meanwhile.
 //! - `leader.rs`: starts the loops when this server leads and stops them when it does not.
 //! - `intend/`: one file per noun of what can be asked for.
@@ -44,6 +45,7 @@ pub mod heartbeats;
 mod intend;
 mod launches;
 mod leader;
+mod management;
 mod nodes;
 pub mod periodic;
 mod propose;

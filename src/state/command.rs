@@ -444,6 +444,8 @@ pub enum RowTable {
     ScalingEvents,
     /// One row per periodic job, `namespace/id`: when it was last launched. Written by the registration of its children.
     PeriodicLaunches,
+    /// One row per secret that follows from the servers' key and was replaced: what it follows from besides.
+    Salts,
 }
 
 /// What became of a command.

@@ -25,6 +25,7 @@ pub enum Table {
     ScalingPolicies,
     ScalingEvents,
     PeriodicLaunches,
+    Salts,
     RootKeys,
     Variables,
     ClusterMeta,
@@ -39,7 +40,7 @@ pub enum Table {
 
 impl Table {
     /// Every table, in an order in which rows can be read back: what others refer to comes first.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::ClusterMeta,
         Self::Namespaces,
         Self::NodePools,
@@ -53,6 +54,7 @@ impl Table {
         Self::ScalingPolicies,
         Self::ScalingEvents,
         Self::PeriodicLaunches,
+        Self::Salts,
         Self::RootKeys,
         Self::Variables,
         Self::AclPolicies,
@@ -83,6 +85,7 @@ impl Table {
             Self::ScalingPolicies => "scaling_policies",
             Self::ScalingEvents => "scaling_events",
             Self::PeriodicLaunches => "periodic_launches",
+            Self::Salts => "salts",
             Self::RootKeys => "root_keys",
             Self::Variables => "variables",
             Self::ClusterMeta => "cluster_meta",
@@ -109,6 +112,7 @@ impl Table {
             Self::ScalingPolicies => Some(RowTable::ScalingPolicies),
             Self::ScalingEvents => Some(RowTable::ScalingEvents),
             Self::PeriodicLaunches => Some(RowTable::PeriodicLaunches),
+            Self::Salts => Some(RowTable::Salts),
             Self::Nodes
             | Self::Jobs
             | Self::JobVersions
@@ -143,6 +147,7 @@ impl From<RowTable> for Table {
             RowTable::ScalingPolicies => Self::ScalingPolicies,
             RowTable::ScalingEvents => Self::ScalingEvents,
             RowTable::PeriodicLaunches => Self::PeriodicLaunches,
+            RowTable::Salts => Self::Salts,
         }
     }
 }

@@ -192,7 +192,8 @@ impl State {
             | Table::AutopilotConfig
             | Table::ScalingPolicies
             | Table::ScalingEvents
-            | Table::PeriodicLaunches => {
+            | Table::PeriodicLaunches
+            | Table::Salts => {
                 let value: Value = parse(table, key, value)?;
                 let number = |name| value.get(name).and_then(Value::as_u64).unwrap_or_default();
                 let (created, modified) = (number("CreateIndex"), number("ModifyIndex"));

@@ -3,6 +3,7 @@
 mod bootstrap;
 mod policy;
 mod role;
+mod rotate;
 mod token;
 
 use super::connection::Connection;
@@ -18,6 +19,8 @@ pub(in crate::cli) enum Command {
     /// Work with roles: policies under one name
     #[command(subcommand)]
     Role(role::Command),
+    /// Replace the token in the servers' file management.token
+    Rotate,
     /// Work with tokens: who may do it
     #[command(subcommand)]
     Token(token::Command),
@@ -28,6 +31,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         Command::Bootstrap(args) => bootstrap::run(args, connection).await,
         Command::Policy(command) => policy::run(command, connection).await,
         Command::Role(command) => role::run(command, connection).await,
+        Command::Rotate => rotate::run(connection).await,
         Command::Token(command) => token::run(command, connection).await,
     }
 }

@@ -234,6 +234,7 @@ pub(super) const TABLE: &[Route] = &[
     (READ, "plugins", Need::Plugin(Level::List)),
     (READ, "plugin/**", Need::Plugin(Level::Read)),
     (WRITE, BOOTSTRAP, Need::Management),
+    (WRITE, "acl/rotate", Need::Management),
     (READ, "acl/policies", Need::Filtered),
     (READ, "acl/policy/*", Need::Filtered),
     (READ, "acl/roles", Need::Filtered),

@@ -37,7 +37,7 @@ impl Server {
 
     /// What whoever shows `token` may do: one that was made, the one of root, or a task's own. Without one, what anybody may.
     pub async fn access(&self, token: Option<&str>) -> Result<Result<Access, Denied>, ServerError> {
-        if token.is_some_and(|token| self.keyring().management_token().is(token)) {
+        if token.is_some_and(|token| self.management_token().is(token)) {
             return Ok(Ok(Access::Everything));
         }
         // No secret has a dot, and every token of a task has two.

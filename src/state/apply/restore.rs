@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::model::{Allocation, Node, NodeStatus};
-use crate::state::command::{Refusal, Reply};
+use crate::state::command::{Refusal, Reply, RowTable};
 use crate::state::key::Table;
 use crate::state::restoration::{Part, Restoration};
 use crate::state::tables::State;
@@ -68,6 +68,10 @@ fn restored(tx: &Transaction<'_>) -> Result<State, Refusal> {
     for alloc in state.allocs.values().cloned().collect::<Vec<_>>() {
         let alloc = Allocation { alloc_modify_index: tx.index, ..Allocation::clone(&alloc) };
         state.allocs.insert(alloc.id.clone(), Arc::new(alloc));
+    }
+    // A secret that was replaced since, because it got out, must not open anything again.
+    for (key, salt) in tx.state.rows(RowTable::Salts) {
+        state.rows.insert((RowTable::Salts, Arc::clone(key)), Arc::clone(salt));
     }
     if state.cluster_id.is_none() {
         state.cluster_id.clone_from(&tx.state.cluster_id);

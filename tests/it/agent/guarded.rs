@@ -122,3 +122,39 @@ fn a_server_without_access_control_opens_nobodys_nodes() {
         assert!(ask(agent, &root, &stats).unwrap().contains("Memory"));
     }
 }
+
+#[test]
+fn a_management_token_that_was_replaced_opens_nothing_on_any_server() {
+    let Some(lan) = Lan::new("a_management_token_that_was_replaced_opens_nothing_on_any_server")
+    else {
+        return;
+    };
+    let kept = |server: &Agent| {
+        let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
+        token.unwrap_or_default().trim().to_owned()
+    };
+    let opens = |server: &Agent, token: &str| ask(server, token, "/v1/jobs?stale").is_ok();
+    let mut first = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
+    let mut second = lan.agent("server", &format!("{}\n{ACL}", super::grown::JOINS));
+    first.launch();
+    second.launch();
+    let shared = |but: &str| {
+        eventually("both have the same token", || {
+            let token = kept(&first);
+            let is_good = ask(&second, &token, "/v1/jobs").is_ok();
+            (is_good && token != but && token == kept(&second)).then_some(token)
+        })
+    };
+    let old = shared("");
+    let snapshot = first.dir.join("before.snap").to_string_lossy().into_owned();
+    first.ok(&["operator", "snapshot", "save", &snapshot]);
+    second.ok(&["acl", "rotate"]);
+    let new = shared(&old);
+    assert!(!opens(&first, &old) && !opens(&second, &old));
+
+    first.ok(&["operator", "snapshot", "restore", &snapshot]);
+    first.kill();
+    first.launch();
+    eventually("the new one still opens", || opens(&first, &new).then_some(()));
+    assert!(!opens(&first, &old) && !opens(&second, &old));
+}

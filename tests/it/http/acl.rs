@@ -27,7 +27,7 @@ impl Guarded {
         let facts = Arc::new(Alone);
         let acl = Some(Acl::default());
         let cx = Context { server, watch, local: None, others: None, facts, acl };
-        let root = crowd.server.keyring().management_token().reveal().to_owned();
+        let root = crowd.server.management_token().reveal().to_owned();
         Self { crowd, cx, root }
     }
 
