@@ -4,16 +4,13 @@
 //! joins the container later. And with `init`, the container's first process is this one, which runs the program as
 //! its child, passes signals on and reaps.
 
-use std::fs::Metadata;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
-
 use libcontainer::oci_spec::runtime::Spec;
-use libcontainer::workload::default::DefaultExecutor;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid, fork};
+
+use super::program;
 
 #[derive(Clone, Default)]
 pub(super) struct Last {
@@ -35,37 +32,11 @@ impl Executor for Last {
                 ExecutorError::Other(format!("set its seccomp filter: {error}"))
             })?;
         }
-        if self.init { init(spec) } else { DefaultExecutor {}.exec(spec) }
+        if self.init { init(spec) } else { program::run(spec) }
     }
 
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
-        find_program(spec).map_err(ExecutorValidationError::ArgValidationError)
-    }
-}
-
-/// Says before the start what execvp(3) would say after it, when nobody hears it any more.
-fn find_program(spec: &Spec) -> Result<(), String> {
-    let process = spec.process().as_ref();
-    let args = process.and_then(|process| process.args().as_ref());
-    let program = args.and_then(|args| args.first()).ok_or("no command was given")?;
-    let mut env = process.and_then(|process| process.env().as_ref()).into_iter().flatten();
-    // execvp(3) has the same default.
-    let path = env.find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or("/bin:/usr/bin");
-    let is_path = program.contains('/');
-    let places = if is_path { vec![""] } else { path.split(':').collect() };
-    let files = places
-        .into_iter()
-        .filter_map(|dir| Path::new(dir).join(program).metadata().ok())
-        .filter(Metadata::is_file)
-        .collect::<Vec<_>>();
-    match files.iter().any(|file| file.permissions().mode() & 0o111 != 0) {
-        true => Ok(()),
-        false if !files.is_empty() => Err(format!("`{program}` is not executable")),
-        false if program.contains(' ') => {
-            Err(format!("`{program}` is no program: what follows its name belongs in `args`"))
-        }
-        false if is_path => Err(format!("`{program}` is no file in the container")),
-        false => Err(format!("`{program}` is not in the container's PATH")),
+        program::find(spec).map(drop).map_err(ExecutorValidationError::ArgValidationError)
     }
 }
 
@@ -87,7 +58,7 @@ fn init(spec: &Spec) -> Result<(), ExecutorError> {
     match unsafe { fork() }.map_err(failed)? {
         ForkResult::Child => {
             before.thread_set_mask().map_err(failed)?;
-            DefaultExecutor {}.exec(spec)
+            program::run(spec)
         }
         ForkResult::Parent { child } => {
             rename();

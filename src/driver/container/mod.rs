@@ -25,6 +25,7 @@ mod executor;
 pub(super) mod filter;
 pub(super) mod mounts;
 pub(super) mod plan;
+mod program;
 mod rootfs;
 pub(super) mod runtime;
 mod seccomp;

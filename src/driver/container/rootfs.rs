@@ -13,6 +13,7 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
+use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::plan::{Missing, Reach};
 use crate::sys::fs::{Resolve, make_dirs, open_beneath, open_found, open_in_root};
@@ -177,13 +178,23 @@ pub(super) fn read_in_root(root: &Path, path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Whether the root has a regular file at that place.
-pub(super) fn is_file(root: &Path, path: &Path) -> bool {
-    let opened =
-        directory(root).and_then(|root| open_in_root(root, path, OFlag::O_PATH, Mode::empty()));
-    let stat = opened.ok().and_then(|file| nix::sys::stat::fstat(&file).ok());
-    let kind = stat.map(|stat| stat.st_mode & nix::sys::stat::SFlag::S_IFMT.bits());
-    kind == Some(nix::sys::stat::SFlag::S_IFREG.bits())
+/// What the root has at that place, if anything.
+pub(super) fn kind(root: &Path, path: &Path) -> Option<fs::FileType> {
+    let opened = open_in_root(directory(root).ok()?, path, OFlag::O_PATH, Mode::empty()).ok()?;
+    Some(File::from(opened).metadata().ok()?.file_type())
+}
+
+/// Removes a link of that name from the root's /etc if it leads nowhere: nothing can be mounted on it.
+pub(super) fn unlink_dangling(root: &Path, name: &str) -> io::Result<()> {
+    let etc = Path::new("etc");
+    if kind(root, &etc.join(name)).is_some() {
+        return Ok(());
+    }
+    let opened = open_in_root(directory(root)?, etc, OFlag::O_PATH, Mode::empty());
+    match opened.and_then(|etc| Ok(unlinkat(&etc, name, UnlinkatFlags::NoRemoveDir)?)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 #[expect(unsafe_code, reason = "open_tree(2) has no safe wrapper")]

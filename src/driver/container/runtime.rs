@@ -35,6 +35,18 @@ fn plain(error: &(dyn Error + 'static)) -> String {
     text.split_once(REFUSED).map_or(text, |(_, why)| why).to_owned()
 }
 
+/// libcontainer names no setting of the kernel that it could not open or write.
+fn with_sysctls(why: String, plan: &ContainerPlan) -> String {
+    if plan.sysctl.is_empty() || !(why.contains("procfs") || why.contains("sysctl")) {
+        return why;
+    }
+    let all: Vec<_> = plan.sysctl.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+    format!(
+        "`sysctl`: the kernel does not take one of these in a container: {}: {why}",
+        all.join(", ")
+    )
+}
+
 /// Unique within its own root path, of which each task has one.
 const ID: &str = "task";
 /// What libcontainer knows of the container, in a directory of its id below the root path.
@@ -139,7 +151,7 @@ pub(in crate::driver) fn start(
         .with_systemd(false)
         .with_detach(true)
         .build()
-        .map_err(|error| plain(&error))?;
+        .map_err(|error| with_sysctls(plain(&error), plan))?;
     let terminal = terminal(dir, listener)?;
     container.start().map_err(|error| plain(&error))?;
     let pid = container.pid().ok_or("the container has no process")?.as_raw();

@@ -87,8 +87,9 @@ pub(in crate::driver) fn prepare(
     let hostname = etc::hostname(plan, context.hostname.as_deref(), &context.alloc_id);
     let mut binds = Stage { dir: private_dir(state, "binds")?, binds: Vec::new() };
     binds.task_dirs(plan, context)?;
-    binds.etc_files(plan, context, &hostname)?;
+    binds.etc_files(plan, context, &root, &hostname)?;
     binds.volumes(plan, context, &root)?;
+    binds.check_targets(plan, &root)?;
     let is_shown = |dir: &Path| binds.binds.iter().any(|bind| dir.starts_with(&bind.target));
     // Of an image it was made, if it was missing.
     let is_there = || root.join(work_dir.trim_start_matches('/')).is_dir();
@@ -348,6 +349,29 @@ impl Stage {
         Ok(())
     }
 
+    /// A directory covers only a directory, and a file only a file. libcontainer would not say where they differ.
+    fn check_targets(&self, plan: &ContainerPlan, root: &Path) -> Result<(), String> {
+        let word = |is_dir| if is_dir { "directory" } else { "file" };
+        let targets = self
+            .binds
+            .iter()
+            .map(|bind| &bind.target)
+            .chain(plan.mounts.iter().map(|mount| &mount.target));
+        for Bind { source, target, .. } in &self.binds {
+            let is_hidden =
+                targets.clone().any(|above| above != target && target.starts_with(above));
+            let there = rootfs::kind(root, target).filter(|_| !is_hidden);
+            if let Some(there) = there.filter(|there| there.is_dir() != source.is_dir()) {
+                let (shown, there) = (word(source.is_dir()), word(there.is_dir()));
+                return Err(format!(
+                    "mount a {shown} at {}: the container has a {there} there",
+                    target.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn task_dirs(&mut self, plan: &ContainerPlan, context: &TaskContext) -> Result<(), String> {
         let dirs = &context.dirs;
         let mut show = |opened: io::Result<OwnedFd>, target: &str, access| {
@@ -381,6 +405,7 @@ impl Stage {
         &mut self,
         plan: &ContainerPlan,
         context: &TaskContext,
+        root: &Path,
         hostname: &str,
     ) -> Result<(), String> {
         let files = private_dir(&context.dirs.state, "etc")?;
@@ -404,6 +429,11 @@ impl Stage {
             if plan.root == Root::Host && !target.exists() {
                 // The host's /etc is read-only: a file that is not there cannot be covered.
                 continue;
+            }
+            if plan.root == Root::Image {
+                // As the resolv.conf of an image that was made with systemd-resolved.
+                rootfs::unlink_dangling(root, name)
+                    .map_err(told(format!("replace the image's /etc/{name}")))?;
             }
             fs::write(&path, text)
                 .and_then(|()| rootfs::open_host_source(&path, Missing::Refused))
@@ -437,7 +467,8 @@ impl Stage {
                 );
             }
             // A directory that is made cannot take the place of a file.
-            let is_file = mount.missing == Missing::Made && rootfs::is_file(root, &mount.target);
+            let is_file = mount.missing == Missing::Made
+                && rootfs::kind(root, &mount.target).is_some_and(|kind| kind.is_file());
             let missing = if is_file { Missing::Refused } else { mount.missing };
             let (opened, source) = match &mount.source {
                 Source::Tmpfs { .. } => continue,

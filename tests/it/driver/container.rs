@@ -10,14 +10,14 @@ use stead::driver::{Resources, Settings, TaskContext, TaskHandle};
 use super::exec_session::{collect, request};
 use super::support::{Box_, image, is_running, may_run, until, within};
 
-fn context(place: &Box_) -> TaskContext {
+pub(super) fn context(place: &Box_) -> TaskContext {
     let mut context = place.context();
     context.env.clear();
     context.image = Some(image(place));
     context
 }
 
-fn shell(script: &str) -> Value {
+pub(super) fn shell(script: &str) -> Value {
     json!({"image": "busybox", "command": "sh", "args": ["-c", script]})
 }
 
@@ -27,7 +27,7 @@ async fn start(place: &Box_, script: &str) -> TaskHandle {
 }
 
 /// Runs a script to its end and returns what it wrote.
-async fn output(place: &Box_, config: Value, context: TaskContext) -> String {
+pub(super) async fn output(place: &Box_, config: Value, context: TaskContext) -> String {
     let task = place.start("docker", config, context).await;
     let exit = within(task.wait()).await;
     let (out, err) = (place.log("stdout"), place.log("stderr"));

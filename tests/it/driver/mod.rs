@@ -13,3 +13,4 @@ mod exec_session;
 mod mock;
 mod raw_exec;
 mod support;
+mod unfit;

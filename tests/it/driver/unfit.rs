@@ -1,0 +1,76 @@
+//! Containers whose image, program and mounts do not fit each other: people are told what it is.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+use serde_json::json;
+
+use super::container::{context, output, shell};
+use super::support::{Box_, may_run, within};
+
+#[tokio::test]
+async fn a_program_that_the_kernel_refuses_says_why() {
+    if !may_run("a_program_that_the_kernel_refuses_says_why") {
+        return;
+    }
+    let mut foreign = fs::read("/bin/busybox").unwrap();
+    // `e_machine` of elf(5): a VAX.
+    foreign[18] = 75;
+    let programs = [
+        (b"#!/bin/bash -e\n".to_vec(), 126, "its interpreter `/bin/bash` is not in the container"),
+        (b"#!/bin/sh\r\n".to_vec(), 126, "its lines end as on Windows"),
+        (fs::read("/bin/true").unwrap(), 126, "its dynamic loader"),
+        (foreign, 126, "no program for this processor"),
+        (b"echo the shell has it >&2".to_vec(), 0, "the shell has it"),
+    ];
+    for (program, code, said) in programs {
+        let place = Box_::new("c-refused");
+        let context = context(&place);
+        let file = context.dirs.local.join("it");
+        fs::write(&file, program).unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
+        let task = place
+            .start("docker", json!({"image": "busybox", "command": "/local/it"}), context)
+            .await;
+        let exit = within(task.wait()).await;
+        within(task.destroy()).await.unwrap();
+        let log = place.log("stderr");
+        assert!(exit.exit_code == code && log.contains(said), "{exit:?}: {log}");
+    }
+}
+
+#[tokio::test]
+async fn an_image_whose_resolv_conf_leads_nowhere_gets_one() {
+    if !may_run("an_image_whose_resolv_conf_leads_nowhere_gets_one") {
+        return;
+    }
+    let place = Box_::new("c-dangling");
+    let context = context(&place);
+    symlink("../run/systemd/resolve/stub-resolv.conf", place.path("layers/base/etc/resolv.conf"))
+        .unwrap();
+    let mut config = shell("cat /etc/resolv.conf");
+    config["dns_servers"] = json!(["192.0.2.53"]);
+    assert!(output(&place, config, context).await.contains("nameserver 192.0.2.53"));
+}
+
+#[tokio::test]
+async fn what_cannot_be_mounted_or_set_is_named() {
+    if !may_run("what_cannot_be_mounted_or_set_is_named") {
+        return;
+    }
+    for (key, value, said) in [
+        (
+            "volumes",
+            json!(["local:/srv/file"]),
+            "a directory at /srv/file: the container has a file",
+        ),
+        ("sysctl", json!({"kernel.shmfoo": "1"}), "kernel.shmfoo = 1"),
+    ] {
+        let place = Box_::new("c-unfit");
+        let mut config = shell("true");
+        config[key] = value;
+        let refused = place.try_start("docker", config, context(&place)).await.unwrap_err();
+        assert!(refused.to_string().contains(said), "{refused}");
+        place.assert_nothing_is_left();
+    }
+}
