@@ -3,16 +3,16 @@
 //! Docker and ufw set the policy of their own forward chain to drop, and no chain of ours can overrule that: the
 //! kernel asks every chain. With Docker there is a way (`docker_user`); else the operator is told. Reading others' tables to find out would mean to understand them. So a probe is sent
 //! from a namespace to an address that belongs to nobody; our table counts it before and after the others' chains and drops
-//! it before it leaves. Seen but not passed means that somebody drops.
+//! it before it leaves. Seen but not passed means that somebody drops. Where IPv4 passes, IPv6 is tried next.
 
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use super::nat::Nat;
 use super::netns;
-use super::rules::{PROBE_ADDRESS, PROBE_PASSED, PROBE_PORT, PROBE_SEEN, Reach};
+use super::rules::{Family, PROBE_PORT, ProbeTarget, Reach};
 
 /// When to look at the counters, in milliseconds after sending. Mostly the second look has the answer; the others are for a
 /// packet that got lost, which is then sent again.
@@ -21,6 +21,7 @@ const LOOKS_MS: [u64; 8] = [0, 2, 20, 100, 300, 1100, 1200, 2300];
 /// A probe that was sent.
 #[derive(Debug)]
 pub(crate) struct Probe {
+    pub(crate) family: Family,
     namespace: File,
     sent: Instant,
     before: Counts,
@@ -43,16 +44,23 @@ pub(crate) enum Look {
     Later,
     /// It did not get as far as the forward hook, for example because the machine has no default route.
     Unknown,
-    /// The answer.
-    Found(Reach),
+    /// No chain objected.
+    Passed,
+    /// One did.
+    Dropped,
 }
 
 impl Probe {
     /// Sends a probe from `namespace`, which must be attached to the bridge.
-    pub(crate) fn send(nat: &mut Nat, namespace: File, now: Instant) -> io::Result<Self> {
-        let before = Counts::read(nat)?;
-        send_from(&namespace)?;
-        Ok(Self { namespace, sent: now, before, looks: 0, seen: false })
+    pub(crate) fn send(
+        nat: &mut Nat,
+        namespace: File,
+        family: Family,
+        now: Instant,
+    ) -> io::Result<Self> {
+        let before = Counts::read(nat, family)?;
+        send_from(&namespace, family)?;
+        Ok(Self { family, namespace, sent: now, before, looks: 0, seen: false })
     }
 
     /// When to look.
@@ -64,12 +72,12 @@ impl Probe {
     /// Looks.
     pub(crate) fn look(&mut self, nat: &mut Nat) -> Look {
         // Without counters (the table was just deleted) nothing is known.
-        let Ok(now) = Counts::read(nat) else { return Look::Unknown };
+        let Ok(now) = Counts::read(nat, self.family) else { return Look::Unknown };
         let found = self.judge(now);
         if found == Look::Later
             && !self.seen
             && self.looks > 1
-            && send_from(&self.namespace).is_err()
+            && send_from(&self.namespace, self.family).is_err()
         {
             return Look::Unknown;
         }
@@ -78,11 +86,11 @@ impl Probe {
 
     fn judge(&mut self, now: Counts) -> Look {
         if now.passed > self.before.passed {
-            return Look::Found(Reach::Forwarded);
+            return Look::Passed;
         }
         // Both hooks are passed in one go, so what did not pass between two looks never will.
         if self.seen {
-            return Look::Found(Reach::Proxied);
+            return Look::Dropped;
         }
         self.seen = now.seen > self.before.seen;
         self.looks += 1;
@@ -90,16 +98,31 @@ impl Probe {
     }
 }
 
-fn send_from(namespace: &File) -> io::Result<()> {
-    netns::inside(namespace.try_clone()?, || {
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.send_to(&[], (PROBE_ADDRESS, PROBE_PORT)).map(drop)
+fn send_from(namespace: &File, family: Family) -> io::Result<()> {
+    netns::inside(namespace.try_clone()?, move || {
+        let socket = match family {
+            Family::V4 => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
+            Family::V6 => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
+        };
+        socket.send_to(&[], (ProbeTarget::of(family).address, PROBE_PORT)).map(drop)
     })
 }
 
 impl Counts {
-    fn read(nat: &mut Nat) -> io::Result<Self> {
-        Ok(Self { seen: nat.count(PROBE_SEEN)?, passed: nat.count(PROBE_PASSED)? })
+    fn read(nat: &mut Nat, family: Family) -> io::Result<Self> {
+        let ProbeTarget { seen, passed, .. } = ProbeTarget::of(family);
+        Ok(Self { seen: nat.count(seen)?, passed: nat.count(passed)? })
+    }
+}
+
+/// What is known after a probe of `family` went so.
+pub(crate) fn reach(before: Reach, family: Family, look: Look) -> Reach {
+    match (family, look) {
+        (_, Look::Later | Look::Unknown) => before,
+        (Family::V4, Look::Passed) if before == Reach::ForwardedV4 => before,
+        (_, Look::Passed) => Reach::Forwarded,
+        (Family::V4, Look::Dropped) => Reach::Proxied,
+        (Family::V6, Look::Dropped) => Reach::ForwardedV4,
     }
 }
 
@@ -121,19 +144,26 @@ mod tests {
     fn probe() -> Probe {
         let before = Counts { seen: 3, passed: 2 };
         let namespace = File::open("/proc/self/ns/net").unwrap();
-        Probe { namespace, sent: clock::monotonic(), before, looks: 0, seen: false }
+        Probe {
+            family: Family::V4,
+            namespace,
+            sent: clock::monotonic(),
+            before,
+            looks: 0,
+            seen: false,
+        }
     }
 
     #[test]
     fn what_passed_was_forwarded() {
-        assert_eq!(probe().judge(Counts { seen: 4, passed: 3 }), Look::Found(Reach::Forwarded));
+        assert_eq!(probe().judge(Counts { seen: 4, passed: 3 }), Look::Passed);
     }
 
     #[test]
     fn what_was_seen_and_did_not_pass_by_the_next_look_was_dropped() {
         let mut probe = probe();
         assert_eq!(probe.judge(Counts { seen: 4, passed: 2 }), Look::Later);
-        assert_eq!(probe.judge(Counts { seen: 4, passed: 2 }), Look::Found(Reach::Proxied));
+        assert_eq!(probe.judge(Counts { seen: 4, passed: 2 }), Look::Dropped);
     }
 
     #[test]

@@ -27,20 +27,43 @@ pub fn table_name(bridge: &str) -> String {
 /// The bridge's usual name.
 pub const DEFAULT_BRIDGE: &str = "stead0";
 
-/// Where a probe is sent to; reserved for documentation (RFC 5737), so no one is ever reached.
-pub const PROBE_ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(192, 0, 2, 1);
 /// The discard port.
 pub const PROBE_PORT: u16 = 9;
-/// Counts probes that arrive at the forward hook before any other chain.
-pub const PROBE_SEEN: &str = "probe_seen";
-/// Counts probes that no chain at the forward hook dropped.
-pub const PROBE_PASSED: &str = "probe_passed";
+
+/// The probe of one family: firewalls have rules for each.
+#[derive(Debug, Clone, Copy)]
+pub struct ProbeTarget {
+    /// Where it is sent to; reserved for documentation (RFC 5737, RFC 3849), so no one is ever reached.
+    pub address: IpAddr,
+    /// Counts those that arrive at the forward hook before any other chain.
+    pub seen: &'static str,
+    /// Counts those that no chain at the forward hook dropped.
+    pub passed: &'static str,
+}
+
+impl ProbeTarget {
+    /// That of `family`.
+    pub fn of(family: Family) -> Self {
+        match family {
+            Family::V4 => {
+                Self { address: [192, 0, 2, 1].into(), seen: "probe_seen", passed: "probe_passed" }
+            }
+            Family::V6 => Self {
+                address: [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into(),
+                seen: "probe6_seen",
+                passed: "probe6_passed",
+            },
+        }
+    }
+}
 
 /// Whether packets can cross this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
     /// They can; a published port leads into the namespace in the kernel and the client's address is kept.
     Forwarded,
+    /// Only those of IPv4 can. Who comes with IPv6 is served by the held sockets.
+    ForwardedV4,
     /// Another program's firewall drops them. Ports are served by the held sockets instead.
     Proxied,
 }
@@ -203,18 +226,24 @@ pub struct Table {
 /// The table that should be there.
 pub fn table(input: &TableInput<'_>) -> Table {
     let mut chains = vec![guard(input), output(), postrouting(input), forward(input)];
-    match input.reach {
-        Reach::Forwarded => chains.push(Chain {
-            name: "prerouting",
-            hook: Hook::Prerouting,
-            priority: -100,
-            nat: true,
-            rules: redirects(),
-        }),
-        Reach::Proxied => {}
-    }
+    let prerouting = |rules| Chain {
+        name: "prerouting",
+        hook: Hook::Prerouting,
+        priority: -100,
+        nat: true,
+        rules,
+    };
+    chains.extend(match input.reach {
+        Reach::Forwarded => Some(prerouting(redirects(Map::all()))),
+        Reach::ForwardedV4 => {
+            Some(prerouting(redirects(Map::all().filter(|map| map.family == Family::V4))))
+        }
+        Reach::Proxied => None,
+    });
     chains.extend(probes(input));
-    Table { counters: vec![PROBE_SEEN, PROBE_PASSED], maps: Map::all().collect(), chains }
+    let targets = [Family::V4, Family::V6].map(ProbeTarget::of);
+    let counters = targets.iter().flat_map(|target| [target.seen, target.passed]).collect();
+    Table { counters, maps: Map::all().collect(), chains }
 }
 
 /// With `route_localnet` the kernel no longer refuses loopback addresses on the bridge, and a redirect of
@@ -237,17 +266,16 @@ fn guard(input: &TableInput<'_>) -> Chain {
     Chain { name: "guard", hook: Hook::Prerouting, priority: -300, nat: false, rules }
 }
 
-fn redirects() -> Vec<Vec<E>> {
-    Map::all()
-        .map(|map| {
-            let mut rule = vec![E::Family(map.family), E::Protocol(map.protocol)];
-            if !map.by_address {
-                rule.push(E::Local);
-            }
-            rule.push(E::Redirect(map));
-            rule
-        })
-        .collect()
+fn redirects(maps: impl Iterator<Item = Map>) -> Vec<Vec<E>> {
+    maps.map(|map| {
+        let mut rule = vec![E::Family(map.family), E::Protocol(map.protocol)];
+        if !map.by_address {
+            rule.push(E::Local);
+        }
+        rule.push(E::Redirect(map));
+        rule
+    })
+    .collect()
 }
 
 fn output() -> Chain {
@@ -257,7 +285,7 @@ fn output() -> Chain {
         mask: Ipv6Addr::from(u128::MAX).into(),
     };
     let mut rules = vec![vec![E::Family(Family::V6), loopback, E::Return]];
-    rules.extend(redirects());
+    rules.extend(redirects(Map::all()));
     Chain { name: "output", hook: Hook::Output, priority: -100, nat: true, rules }
 }
 
@@ -299,21 +327,24 @@ fn forward(input: &TableInput<'_>) -> Chain {
 
 /// A probe is counted before and after everybody else's forward chains, and never leaves the machine.
 fn probes(input: &TableInput<'_>) -> [Chain; 2] {
-    let v4 = input.subnet_v4;
-    let probe = || {
-        vec![
-            E::Family(Family::V4),
-            E::Source { network: v4.network().into(), mask: v4.mask().into() },
-            E::Destination { network: PROBE_ADDRESS.into(), mask: [255; 4].into() },
+    let (mut seen, mut passed) = (Vec::new(), Vec::new());
+    for (family, network, mask) in networks(input) {
+        let target = ProbeTarget::of(family);
+        let whole = match family {
+            Family::V4 => [u8::MAX; 4].into(),
+            Family::V6 => [u8::MAX; 16].into(),
+        };
+        let probe = vec![
+            E::Family(family),
+            E::Source { network, mask },
+            E::Destination { network: target.address, mask: whole },
             E::Protocol(Protocol::Udp),
             E::Port(PROBE_PORT),
-        ]
-    };
-    let (mut seen, mut passed) = (probe(), probe());
-    seen.push(E::Count(PROBE_SEEN));
-    passed.extend([E::Count(PROBE_PASSED), E::Drop]);
-    let chain =
-        |name, hook, rule| Chain { name, hook, priority: -400, nat: false, rules: vec![rule] };
+        ];
+        seen.push([probe.clone(), vec![E::Count(target.seen)]].concat());
+        passed.push([probe, vec![E::Count(target.passed), E::Drop]].concat());
+    }
+    let chain = |name, hook, rules| Chain { name, hook, priority: -400, nat: false, rules };
     [chain("probe_seen", Hook::Forward, seen), chain("probe_passed", Hook::Postrouting, passed)]
 }
 

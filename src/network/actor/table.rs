@@ -10,7 +10,7 @@ use super::super::forward::{self, Look, Probe};
 use super::super::link::Link;
 use super::super::nat::Foreign;
 use super::super::request::{Attachment, NetworkPlan, PlannedPort, Protocol};
-use super::super::rules::{self, Element, Reach, TableInput};
+use super::super::rules::{self, Element, Family, Reach, TableInput};
 use super::super::{dns, files, iptables, netns, watcher};
 use super::{Actor, bridge, log};
 use crate::sys::clock;
@@ -134,11 +134,15 @@ impl Actor {
 
     /// Begins to find out whether packets are forwarded. What is found is seen by [`Self::look_at_probe`].
     pub(super) fn probe_reach(&mut self) {
+        self.probe_family(Family::V4);
+    }
+
+    fn probe_family(&mut self, family: Family) {
         let mut names = self.allocs.values().filter(|a| a.plan.address().is_some());
         let Some(name) = names.next().and_then(|alloc| alloc.plan.netns()) else { return };
         let now = clock::monotonic();
         let sent = netns::open(&self.netns_path(name))
-            .and_then(|namespace| Probe::send(&mut self.nat, namespace, now));
+            .and_then(|namespace| Probe::send(&mut self.nat, namespace, family, now));
         self.probed_at = Some(now);
         match sent {
             Ok(probe) => self.probe = Some(probe),
@@ -149,23 +153,33 @@ impl Actor {
     /// Looks how far the probe came, and changes the table when that says something new.
     pub(super) fn look_at_probe(&mut self, now: Instant) {
         let Some(probe) = self.probe.as_mut().filter(|probe| probe.due() <= now) else { return };
-        let found = match probe.look(&mut self.nat) {
-            Look::Later => return,
-            Look::Unknown => None,
-            Look::Found(reach) => Some(reach),
-        };
+        let (family, look) = (probe.family, probe.look(&mut self.nat));
+        if look == Look::Later {
+            return;
+        }
         self.probe = None;
-        let Some(found) = found else { return };
         // Docker lets others through where it is asked to. What still drops is somebody's will, and not ours to change.
-        if found == Reach::Proxied && iptables::admit(&self.config.bridge) {
+        if look == Look::Dropped && iptables::admit(&self.config.bridge) {
             self.probe_reach();
             return;
         }
+        let found = forward::reach(*self.reach.borrow(), family, look);
+        self.set_reach(found);
+        if (family, look) == (Family::V4, Look::Passed) && self.config.settings.subnet_v6.is_some()
+        {
+            self.probe_family(Family::V6);
+        }
+    }
+
+    fn set_reach(&mut self, found: Reach) {
         if !self.reach.send_if_modified(|reach| std::mem::replace(reach, found) != found) {
             return;
         }
         match found {
             Reach::Forwarded => tracing::info!("network: packets are forwarded again"),
+            Reach::ForwardedV4 => {
+                tracing::warn!("network: for IPv6, {}", forward::advice(&self.config.bridge));
+            }
             Reach::Proxied => tracing::warn!("network: {}", forward::advice(&self.config.bridge)),
         }
         self.replace_table(None).unwrap_or_else(|error| log(&error));

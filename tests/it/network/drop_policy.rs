@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use stead::network::Reach;
 
-use super::world::{CLIENT, HOST, World, blocking, bridge, inside, port, within};
+use super::world::{
+    CLIENT, CLIENT_V6, HOST, HOST_V6, World, blocking, bridge, inside, port, within,
+};
 
 const DROP: &str = "nft -f - <<'EOF'
 table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }
@@ -129,5 +131,28 @@ fn a_drop_policy_that_comes_later_is_noticed() {
         })
         .await;
         network.teardown("later").await.unwrap();
+    });
+}
+
+#[test]
+fn a_drop_policy_for_ipv6_alone_costs_ipv4_nothing() {
+    let Some(world) = World::new() else { return };
+    world.host.sh(&DROP.replace("table ip ", "table ip6 "));
+    world.with_network(|world, network| async move {
+        let ports = vec![port("http", "0.0.0.0", 18080, 80)];
+        let status = network.setup(&bridge("six", ports)).await.unwrap();
+        let _server = inside(&status).serve(80);
+        let (client, host) = (world.client.clone(), world.host.clone());
+        let asking = client.clone();
+        within(Duration::from_secs(10), "proxied", move || asking.tcp(HOST_V6, 18080).is_ok())
+            .await;
+        let asking = client.clone();
+        assert_eq!(blocking(move || asking.tcp(HOST, 18080)).await.unwrap(), CLIENT);
+        blocking(move || host.sh("nft delete table ip6 filter")).await;
+        within(Duration::from_secs(10), "forwarded again", move || {
+            client.tcp(HOST_V6, 18080).is_ok_and(|seen| seen == CLIENT_V6)
+        })
+        .await;
+        network.teardown("six").await.unwrap();
     });
 }
