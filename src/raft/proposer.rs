@@ -59,6 +59,8 @@ pub(super) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, s
             first = next(&mut left, &mut mailbox), if under_way.len() < UNDER_WAY => first,
         };
         let Some(first) = first else { return };
+        // Those who were answered together come back together. Without this the first of them has a sync to itself.
+        tokio::task::yield_now().await;
         let (batch, answers) = pack(first, &mut mailbox, &mut left);
         under_way.push(propose(&raft, batch, answers));
     }
