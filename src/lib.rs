@@ -12,7 +12,9 @@
 //! status goes back as commands → [`http`], [`cli`].
 //!
 //! ◆ rooms decide: no clock, randomness, I/O, lock or async; those are arguments or results. ◇ rooms act.
-//! `tests/tidy.rs` holds the allowed arrows between the rooms and enforces them.
+//! `tests/tidy.rs` holds the allowed arrows between the rooms and enforces them. [`docs`] tells of the whole.
+
+pub mod docs;
 
 pub mod model;
 

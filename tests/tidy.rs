@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// Which rooms each room may name. Nobody else's.
 const ARROWS: &[(&str, &[&str])] = &[
+    ("docs", &[]),
     ("model", &[]),
     ("sys", &[]),
     ("api", &["model", "sys"]),
