@@ -50,6 +50,9 @@ impl std::fmt::Debug for ClientConfig {
     }
 }
 
+/// Nomad: why a file cannot be read is sent with 200, as if it were the file. This header of ours tells the two apart.
+pub const FAILED: &str = "x-stead-failed";
+
 /// Why a request brought nothing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -268,8 +271,10 @@ impl Client {
         body: RequestBody,
     ) -> Result<Pieces, ClientError> {
         let (response, url) = self.request(method, path, query, body).await?;
-        let (status, reason) = (response.status(), reason(response.headers()));
+        let has_failed = response.headers().contains_key(FAILED);
+        let status = if has_failed { StatusCode::BAD_REQUEST } else { response.status() };
         if !status.is_success() {
+            let reason = reason(response.headers());
             let body =
                 response.into_body().collect().await.map(http_body_util::Collected::to_bytes);
             return Err(status_error(status, reason, &body.unwrap_or_default()));

@@ -20,6 +20,7 @@ use super::local::{
     AllocRequest, LocalError, LocalResult, NodeRequest, Origin, Piece, Pieces, ReadRequest,
 };
 use super::query::Query;
+use crate::api::client::FAILED;
 use crate::model::node::MetaChange;
 use crate::model::{AllocId, NodeId};
 use crate::sys::report::Kind;
@@ -233,7 +234,7 @@ async fn read(cx: &Context, alloc: AllocId, part: Result<ReadRequest, String>) -
             let bytes = pieces.map(|piece| piece.map(|piece| piece.data));
             (kind, careful, Body::from_stream(bytes)).into_response()
         }
-        Err(error) => (kind, error.text).into_response(),
+        Err(error) => (kind, [(FAILED, "true")], error.text).into_response(),
     })
 }
 

@@ -46,6 +46,10 @@ fn a_client_that_is_no_server_runs_jobs_and_is_served_through_one() {
     assert!(std::path::Path::new(&process).exists(), "{process}");
     let gone = server.cli(&["alloc", "fs", &alloc, "alloc/none"]);
     assert!(!gone.status.success(), "what is not there is refused");
+    let secret = client.dir.join("data/alloc").join(&alloc).join("main/secrets/word");
+    std::fs::write(secret, "hush").unwrap();
+    let secret = server.cli(&["alloc", "fs", &alloc, "main/secrets/word"]);
+    assert!(!secret.status.success() && secret.stdout.is_empty(), "as is a secret: {secret:?}");
     let stats = server.api(&format!("/v1/client/allocation/{alloc}/stats"));
     assert!(stats["Tasks"]["main"].is_object(), "{stats}");
 

@@ -133,6 +133,15 @@ fn a_rich_job_is_read_whole() {
 }
 
 #[test]
+fn a_name_that_no_file_could_bear_is_refused() {
+    let mut job = rich();
+    job["TaskGroups"][0]["Tasks"][0]["Name"] = json!("n".repeat(250));
+    let (job, dropped) = Job::decode(job).unwrap();
+    let refused = admit(job, &dropped, &Surroundings::default()).unwrap_err().to_string();
+    assert!(refused.contains("longer than 200 bytes"), "{refused}");
+}
+
+#[test]
 fn many_attempts_are_not_counted_one_by_one() {
     let mut job = rich();
     job["TaskGroups"][0]["ReschedulePolicy"]["Attempts"] = json!(i64::MAX);

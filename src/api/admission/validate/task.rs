@@ -7,6 +7,9 @@ use crate::api::admission::Errors;
 use crate::api::duration;
 use crate::model::{Job, JobType, Nanos, Task, TaskGroup};
 
+/// Its logs and its cgroup are named after a task, with more beside it, and no file has a name of more than 255 bytes.
+const LONGEST_NAME: usize = 200;
+
 /// All that is wrong with a task.
 pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> Errors {
     let mut errors = Errors::default();
@@ -56,6 +59,9 @@ fn name(task: &Task, errors: &mut Errors) {
     errors.check(!name.contains('\0'), || "Task name cannot include null characters".to_owned());
     // Ours: it is the name of a directory.
     errors.check(!matches!(name, "." | ".."), || format!("Task cannot be named \"{name}\""));
+    errors.check(name.len() <= LONGEST_NAME, || {
+        format!("Task name cannot be longer than {LONGEST_NAME} bytes")
+    });
     errors.check(name != "alloc", || "Task cannot be named \"alloc\"".to_owned());
 }
 
