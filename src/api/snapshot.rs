@@ -13,10 +13,8 @@ use sha2::{Digest as _, Sha256};
 use crate::model::snapshot::TableSize;
 use crate::model::{Manifest, StoredRow};
 
-/// The version of the layout.
-const FORMAT: u32 = 2;
-/// That of snapshots whose tokens are not sealed.
-const OPEN: u32 = 1;
+/// The version of the layout. The secrets of tokens are sealed since 2, those of nodes since 3.
+const FORMAT: u32 = 3;
 /// No row is longer.
 const LONGEST: u64 = 256 * 1024 * 1024;
 
@@ -115,7 +113,7 @@ impl<R: Read> Snapshot<R> {
             serde_json::from_slice(&first).map_err(|_| SnapshotError::Other)?;
         match manifest.format {
             0 => Err(SnapshotError::Other),
-            OPEN | FORMAT => Ok(Self { manifest, lines, tally: Some(Tally::default()) }),
+            1..=FORMAT => Ok(Self { manifest, lines, tally: Some(Tally::default()) }),
             newer => Err(SnapshotError::Newer(newer)),
         }
     }

@@ -192,7 +192,7 @@ async fn route((cx, bodies): (Context, Bodies), request: Request<Body>, path: &s
         return exec::run(&cx, request, id, &query).await;
     }
     if path == "operator/snapshot" && method == Method::GET {
-        return snapshot::save(&cx, request.headers()).await;
+        return snapshot::save(&cx, &query, request.headers()).await;
     }
     let sent = request.body();
     let mut response = match path.strip_prefix("client/") {

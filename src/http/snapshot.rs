@@ -20,7 +20,9 @@ use super::answer::Answer;
 use super::context::Context;
 use super::error::HttpError;
 use super::paced::{self, Paced};
+use super::query::Query;
 use crate::api::snapshot::{self, Snapshot, SnapshotError};
+use crate::model::acl::Right;
 use crate::model::{Manifest, StoredRow, Timestamp};
 use crate::server::{Server, ServerError};
 use crate::state::Table;
@@ -65,8 +67,12 @@ impl<W: Write> Write for Hashed<W> {
 }
 
 /// `GET /v1/operator/snapshot`.
-pub(super) async fn save(cx: &Context, headers: &HeaderMap) -> Answer {
+pub(super) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Answer {
     let (server, passphrase) = (cx.server()?.clone(), passphrase(headers));
+    // Whoever chooses the passphrase has the key, and with it every variable and the management token.
+    if passphrase.is_some() {
+        query.allow(Right::Management)?;
+    }
     let (file, digest) =
         apart(move || written(&server, passphrase.as_deref()).map_err(|error| failed(&error)))
             .await?;
@@ -91,16 +97,11 @@ fn written(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u
         keyring: server.keyring().sealed(passphrase),
         ..Manifest::default()
     };
-    let hidden = state.acl_tokens().map(|token| {
-        let token = server.keyring().hide(token);
-        let value = serde_json::value::to_raw_value(&token)?;
-        Ok(StoredRow(Table::AclTokens.name().to_owned(), token.accessor_id, value))
-    });
     // Each sealing gives another text, and the rows are gone through twice.
-    let hidden: Vec<StoredRow> = hidden.collect::<io::Result<_>>()?;
-    let apart = [Table::Restoration, Table::AclTokens].map(Table::name);
+    let hidden = server.hidden_rows(&state).map_err(io::Error::other)?;
+    let apart = [Table::Restoration, Table::AclTokens, Table::Nodes].map(Table::name);
     let others = || state.stored_rows().filter(|row| !apart.contains(&row.0.as_str()));
-    let rows = || others().chain(hidden.iter().cloned());
+    let rows = || hidden.iter().cloned().chain(others());
     let file = fs::unnamed(server.directory())?;
     let mut out = Hashed(io::BufWriter::new(file), Sha256::new());
     snapshot::write(&mut out, manifest, rows)?;

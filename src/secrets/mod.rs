@@ -32,4 +32,4 @@ pub mod token;
 
 pub use keyring::{Keyring, KeyringError};
 pub use master::{FileError, KeyEncryptionKey};
-pub use passphrase::reveal;
+pub use passphrase::{Credential, reveal};

@@ -11,14 +11,14 @@ use super::keyring::{Keyring, KeyringError, random};
 use super::master::{KeyEncryptionKey, read};
 use crate::model::acl::AclToken;
 use crate::model::snapshot::UnderPassphrase;
-use crate::model::{RootKey, SealedKeyring};
+use crate::model::{Node, RootKey, SealedKeyring};
 
 /// How often a passphrase is hashed: about a tenth of a second, for whoever guesses too.
 const ITERATIONS: u32 = 600_000;
 /// Whoever made a file must not be able to keep a server busy with it.
 const MOST_ITERATIONS: u32 = 10_000_000;
 
-/// What the secret of a token begins with that is sealed.
+/// What a secret begins with that is sealed.
 const HIDDEN: &str = "sealed:";
 
 /// What the key is called where it is sealed.
@@ -72,27 +72,58 @@ impl Keyring {
         Ok(RootKey { sealed: self.seal_root_key(&root_key.id, &key), ..root_key.clone() })
     }
 
-    /// A token for a snapshot: whoever finds the file must not be able to use it.
-    pub fn hide(&self, token: &AclToken) -> AclToken {
-        let secret = token.secret_id.reveal().as_bytes().to_vec();
-        let sealed = self.master().key.seal(random(), &token_name(token), secret);
-        AclToken { secret_id: format!("{HIDDEN}{sealed}").into(), ..token.clone() }
+    /// A row for a snapshot: whoever finds the file must not be able to use its secret.
+    pub fn hide<T: Credential>(&self, row: &T) -> T {
+        let sealed =
+            self.master().key.seal(random(), &row.name(), row.secret().as_bytes().to_vec());
+        row.with_secret(format!("{HIDDEN}{sealed}"))
     }
 }
 
-/// The same token with its secret. Those of older snapshots have it.
-pub fn reveal(token: &AclToken, with: &KeyEncryptionKey) -> Result<AclToken, KeyringError> {
-    let Some(sealed) = token.secret_id.reveal().strip_prefix(HIDDEN) else {
-        return Ok(token.clone());
-    };
-    let opened = with.key.open(&token_name(token), sealed);
-    let secret = opened.and_then(|bytes| String::from_utf8(bytes).ok());
-    let spoilt = || KeyringError::Spoilt(token_name(token));
-    Ok(AclToken { secret_id: secret.ok_or_else(spoilt)?.into(), ..token.clone() })
+/// The same row with its secret. Those of older snapshots have it.
+pub fn reveal<T: Credential>(row: &T, with: &KeyEncryptionKey) -> Result<T, KeyringError> {
+    let Some(sealed) = row.secret().strip_prefix(HIDDEN) else { return Ok(row.clone()) };
+    let secret = with.key.open(&row.name(), sealed).and_then(|bytes| String::from_utf8(bytes).ok());
+    secret.map(|secret| row.with_secret(secret)).ok_or_else(|| KeyringError::Spoilt(row.name()))
 }
 
-fn token_name(token: &AclToken) -> String {
-    format!("ACL token {}", token.accessor_id)
+/// A row with a secret by which somebody proves who it is.
+pub trait Credential: Clone {
+    /// What the secret is sealed as: it opens in no other row.
+    fn name(&self) -> String;
+    /// The secret, sealed or not.
+    fn secret(&self) -> &str;
+    /// The same row with another.
+    #[must_use]
+    fn with_secret(&self, secret: String) -> Self;
+}
+
+impl Credential for AclToken {
+    fn name(&self) -> String {
+        format!("ACL token {}", self.accessor_id)
+    }
+
+    fn secret(&self) -> &str {
+        self.secret_id.reveal()
+    }
+
+    fn with_secret(&self, secret: String) -> Self {
+        Self { secret_id: secret.into(), ..self.clone() }
+    }
+}
+
+impl Credential for Node {
+    fn name(&self) -> String {
+        format!("node {}", self.id)
+    }
+
+    fn secret(&self) -> &str {
+        &self.secret_id
+    }
+
+    fn with_secret(&self, secret_id: String) -> Self {
+        Self { secret_id, ..self.clone() }
+    }
 }
 
 fn opened(under: &UnderPassphrase, passphrase: &str) -> Option<KeyEncryptionKey> {

@@ -24,8 +24,8 @@ const BEGIN_AGAIN: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Restorable {
     index: Index,
-    /// Its root keys, sealed so that this cluster can open them, and its tokens with their secrets, by their keys in the tables.
-    opened: BTreeMap<String, StoredRow>,
+    /// Its root keys, sealed so that this cluster can open them, and its tokens and nodes with their secrets, by table and key.
+    opened: BTreeMap<(String, String), StoredRow>,
 }
 
 /// The leader's loops rest from when `begun` is told until the other end of `over` is dropped.
@@ -36,6 +36,18 @@ pub(super) struct Pause {
 }
 
 impl Server {
+    /// The nodes and tokens of `state` as a snapshot has them: with their secrets sealed.
+    pub fn hidden_rows(&self, state: &State) -> Result<Vec<StoredRow>, ServerError> {
+        let keyring = self.keyring();
+        let nodes = state
+            .nodes()
+            .map(|node| stored(Table::Nodes, node.id.as_str(), &keyring.hide(&**node)));
+        let tokens = state
+            .acl_tokens()
+            .map(|token| stored(Table::AclTokens, &token.accessor_id, &keyring.hide(&**token)));
+        nodes.chain(tokens).collect()
+    }
+
     /// Looks through a snapshot and opens its keys, with what was `told` when they are not this cluster's own. Changes
     /// nothing, and may take a while.
     pub fn look_through(
@@ -53,18 +65,23 @@ impl Server {
         }
         let keyring = self.keyring();
         let mut opened = Vec::new();
-        if state.root_keys().next().is_some() || state.acl_tokens().next().is_some() {
+        let has_secrets = state.acl_tokens().next().is_some() || state.nodes().next().is_some();
+        if has_secrets || state.root_keys().next().is_some() {
             let with = keyring.unlock(&manifest.keyring, told).map_err(ServerError::Keyring)?;
             for root_key in state.root_keys() {
                 let own = keyring.take_over(root_key, &with).map_err(ServerError::Keyring)?;
                 opened.push(stored(Table::RootKeys, own.id.as_str(), &own)?);
             }
             for token in state.acl_tokens() {
-                let token = secrets::reveal(token, &with).map_err(ServerError::Keyring)?;
+                let token = secrets::reveal(&**token, &with).map_err(ServerError::Keyring)?;
                 opened.push(stored(Table::AclTokens, &token.accessor_id, &token)?);
             }
+            for node in state.nodes() {
+                let node = secrets::reveal(&**node, &with).map_err(ServerError::Keyring)?;
+                opened.push(stored(Table::Nodes, node.id.as_str(), &node)?);
+            }
         }
-        let opened = opened.into_iter().map(|row| (row.1.clone(), row)).collect();
+        let opened = opened.into_iter().map(|row| ((row.0.clone(), row.1.clone()), row)).collect();
         let is_own = self.state().cluster_id() == Some(manifest.cluster_id.as_str());
         let unseen = if is_own { 0 } else { written_since(manifest.created, super::now()) };
         Ok(Restorable { index: manifest.index + unseen, opened })
@@ -105,9 +122,8 @@ impl Server {
         let mut number = 0;
         while let Some(some) = rows.recv().await {
             number += 1;
-            let own = |row: StoredRow| match snapshot.opened.get(&row.1) {
-                Some(own) if own.0 == row.0 => own.clone(),
-                Some(_) | None => row,
+            let own = |row: StoredRow| {
+                snapshot.opened.get(&(row.0.clone(), row.1.clone())).cloned().unwrap_or(row)
             };
             let rows = some?.into_iter().map(own).collect();
             let part = Part { id: id.to_owned(), number, rows };

@@ -130,6 +130,18 @@ fn the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it() {
     as_root(&old, &["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
     let state = as_root(&old, &["operator", "snapshot", "state", &file]);
     assert!(state.contains("sealed:") && !state.contains(secret), "{state}");
+    let of_node = std::fs::read_to_string(old.dir().join("data/client/secret-id")).unwrap();
+    assert!(!state.contains(of_node.trim()), "nor is that of the node there: {state}");
+
+    let policy = write(&old, "backup.hcl", r#"operator { capabilities = ["snapshot-save"] }"#);
+    as_root(&old, &["acl", "policy", "apply", "backup", &policy]);
+    let backup =
+        as_root(&old, &["acl", "token", "create", "-policy", "backup", "-t", "{{.SecretID}}"]);
+    let other = old.dir().join("other.snap").display().to_string();
+    let save = ["operator", "snapshot", "save", "-token", backup.trim()];
+    let with_key = old.cli(&[&save[..], &["-passphrase-file", &passphrase, &other]].concat());
+    assert!(!with_key.status.success(), "who may only save gets no key: {with_key:?}");
+    old.ok(&[&save[..], &[&other]].concat());
 
     let with_token = ["var", "list", "-token", secret];
     assert!(!new.cli(&with_token).status.success());
