@@ -140,3 +140,8 @@ impl DriverError {
 pub(super) fn told(error: &(dyn Error + 'static)) -> String {
     crate::sys::report::chain(error)
 }
+
+/// Makes an error the reason that a shim reports: what it was to do, and why that failed.
+pub(super) fn failed_to(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("{what}: {error}")
+}

@@ -18,16 +18,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::io::unix::AsyncFd;
+use tokio::sync::OnceCell;
 
 use super::cgroup::{self, Cgroup, stats};
 use super::context::TaskContext;
 use super::error::told;
-use super::process::{Ending, Process, ProcessId, is_another_boot};
+use super::process::{Ending, Process, ProcessId, is_another_boot, lacks_descriptors};
 use super::session::{self, ExecRequest, ExecSession};
 use super::shim::launch::Program;
 use super::shim::records::{Records, Report, Running, Task, Workload};
 use super::shim::streams;
 use super::{DriverError, TaskStats, mock};
+use crate::sys::tasks::blocking;
 use crate::sys::{clock, tree};
 
 /// When something is tried again that the machine had no means for.
@@ -110,8 +112,10 @@ struct ShimTask {
     /// Keeps the last output of a task that dies together with its shim.
     #[expect(dead_code, reason = "held, not used")]
     output: Vec<OwnedFd>,
-    /// The one who waits for the shim; others wait for the lock and find the record.
+    /// Held by whoever waits for it.
     shim: tokio::sync::Mutex<Option<Process>>,
+    /// How it ended: known also when its records are removed.
+    exit: OnceCell<ExitResult>,
 }
 
 impl TaskHandle {
@@ -242,11 +246,20 @@ pub(super) async fn start(
     }
     match program.report("run", &stored.state).await {
         Ok((shim, Report::Running(running))) => {
-            let process = Process::open(running.task).ok().flatten();
+            let process = open(running.task).await;
             let shim = tokio::sync::Mutex::new(Some(shim));
             let (program, running) = (program.clone(), Some(running));
             let output = streams::hold(&stored.state);
-            let task = ShimTask { stored, records, program, running, process, output, shim };
+            let task = ShimTask {
+                stored,
+                records,
+                program,
+                running,
+                process,
+                output,
+                shim,
+                exit: OnceCell::new(),
+            };
             Ok(TaskHandle(Inner::Shim(Arc::new(task))))
         }
         Ok((shim, Report::Failed { reason })) => {
@@ -256,7 +269,7 @@ pub(super) async fn start(
         }
         Err(source) => {
             // Whatever the shim made before it died without a word.
-            let task = found(program, stored, None);
+            let task = found(program, stored, None).await;
             drop(task.destroy().await);
             Err(DriverError::Spawn { task: name, source })
         }
@@ -273,24 +286,42 @@ pub(super) async fn recover(program: &Program, stored: StoredHandle) -> TaskHand
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // A record that is missing, or that a power cut left empty, tells the same: nothing runs.
-    let running = records.running().ok();
-    TaskHandle(Inner::Shim(Arc::new(found(program, stored, running))))
+    let running = with_descriptors(|| records.running()).await.ok();
+    TaskHandle(Inner::Shim(Arc::new(found(program, stored, running).await)))
 }
 
-fn found(program: &Program, stored: StoredHandle, running: Option<Running>) -> ShimTask {
+async fn found(program: &Program, stored: StoredHandle, running: Option<Running>) -> ShimTask {
     let here = running.as_ref().filter(|running| !is_another_boot(&running.boot_id));
-    let open = |id| Process::open(id).ok().flatten();
-    let process = here.and_then(|running| open(running.task));
-    let shim = here.and_then(|running| open(running.shim));
+    let (process, shim) = match here {
+        Some(running) => (open(running.task).await, open(running.shim).await),
+        None => (None, None),
+    };
     ShimTask {
         records: Records::at(&stored.state),
         program: program.clone(),
         process,
         output: streams::hold(&stored.state),
         shim: tokio::sync::Mutex::new(shim),
+        exit: OnceCell::new(),
         running,
         stored,
     }
+}
+
+/// Tries until descriptors can be had. Want of them tells nothing of a task, and must not be taken for its end.
+async fn with_descriptors<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match attempt() {
+            Err(error) if lacks_descriptors(&error) => {}
+            done => return done,
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// The process, unless it is gone.
+async fn open(id: ProcessId) -> Option<Process> {
+    with_descriptors(|| Process::open(id)).await.ok().flatten()
 }
 
 fn make_dir(path: &std::path::Path) -> io::Result<()> {
@@ -300,9 +331,7 @@ fn make_dir(path: &std::path::Path) -> io::Result<()> {
 
 async fn remove_dir(stored: StoredHandle) -> Result<(), DriverError> {
     let path = stored.state.clone();
-    let removed = tokio::task::spawn_blocking(move || tree::remove(&path))
-        .await
-        .unwrap_or_else(|error| Err(io::Error::other(error)));
+    let removed = blocking(move || tree::remove(&path)).await;
     removed.map_err(|source| {
         let (task, path) = (stored.task, stored.state);
         DriverError::State { task, doing: "remove", path, source }
@@ -312,7 +341,7 @@ async fn remove_dir(stored: StoredHandle) -> Result<(), DriverError> {
 /// Waits for a process's end and takes it away if it is a child of ours.
 #[expect(unsafe_code, reason = "registering a descriptor with the runtime trusts its owner")]
 async fn ended(process: &Process) {
-    let Ok(fd) = process.try_clone_fd() else { return };
+    let Ok(fd) = with_descriptors(|| process.try_clone_fd()).await else { return };
     // SAFETY: the `OwnedFd` goes into the registration, so it is open as long as that lives.
     let fd = unsafe { AsyncFd::register_with_interest(fd, tokio::io::Interest::READABLE) };
     if let Ok(fd) = fd {
@@ -334,19 +363,11 @@ impl ShimTask {
         DriverError::Cgroup { task: self.stored.task.clone(), doing, source }
     }
 
-    /// The record of its end. What keeps it from being read for a moment, such as too many open files, is waited for.
-    async fn exited(&self) -> io::Result<ExitResult> {
-        loop {
-            match self.records.exited() {
-                Err(error) if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) => {
-                    tokio::time::sleep(AGAIN).await;
-                }
-                read => return read,
-            }
-        }
+    async fn wait(&self) -> ExitResult {
+        self.exit.get_or_init(|| self.learn_exit()).await.clone()
     }
 
-    async fn wait(&self) -> ExitResult {
+    async fn learn_exit(&self) -> ExitResult {
         let mut shim = self.shim.lock().await;
         let mut why = String::new();
         for _ in 0..=Self::ADOPTIONS {
@@ -354,7 +375,7 @@ impl ShimTask {
                 ended(process).await;
                 *shim = None;
             }
-            if let Ok(exited) = self.exited().await {
+            if let Ok(exited) = with_descriptors(|| self.records.exited()).await {
                 // Not before: until here the zombie kept the exit status for a shim that adopts it.
                 if let Some(task) = &self.process {
                     task.reap();
@@ -411,9 +432,8 @@ impl ShimTask {
             drop(process.signal(libc::SIGKILL));
         }
         let cgroup = self.cgroup()?;
-        let killed = tokio::task::spawn_blocking(move || cgroup.kill())
+        let killed = blocking(move || cgroup.kill())
             .await
-            .unwrap_or_else(|error| Err(io::Error::other(error)))
             .map_err(|source| self.cgroup_error("kill its processes", source));
         if let Some(process) = &self.process {
             process.reap_orphans_beside();
@@ -435,9 +455,8 @@ impl ShimTask {
             }
         }
         let cgroup = self.cgroup()?;
-        let removed = tokio::task::spawn_blocking(move || cgroup.remove())
+        let removed = blocking(move || cgroup.remove())
             .await
-            .unwrap_or_else(|error| Err(io::Error::other(error)))
             .map_err(|source| self.cgroup_error("remove its cgroup", source));
         remove_dir(self.stored.clone()).await?;
         killed.and(removed)

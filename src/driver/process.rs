@@ -54,6 +54,11 @@ impl ProcessId {
     }
 }
 
+/// Whether this process, or the machine, may open no more files for now.
+pub(super) fn lacks_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
 /// A process held open: its pid cannot mean another one while this lives.
 #[derive(Debug)]
 pub(super) struct Process {
@@ -72,6 +77,7 @@ impl Process {
         // Only now: the pid is pinned by the descriptor, so what /proc says is about the same process.
         match ProcessId::of(id.pid) {
             Ok(now) if now == id => Ok(Some(Self { id, fd })),
+            Err(error) if lacks_descriptors(&error) => Err(error),
             Ok(_) | Err(_) => Ok(None),
         }
     }

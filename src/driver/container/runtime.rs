@@ -6,9 +6,8 @@
 
 use std::error::Error;
 use std::fs;
-use std::io::{self, IoSliceMut, Write as _};
+use std::io::{self, IoSliceMut};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
@@ -20,7 +19,7 @@ use serde_json::{Value, json};
 use super::executor::Last;
 use super::plan::{Confinement, ContainerPlan, Trait};
 use crate::driver::error::told;
-use crate::driver::shim::records::MEMORY;
+use crate::driver::shim::records::{MEMORY, write_private};
 use crate::sys::fs::listen_in;
 
 /// What libcontainer puts before the words of [`Last`] when that refuses to go on, and after them when the rest could
@@ -75,13 +74,7 @@ pub(in crate::driver) struct Started {
 }
 
 pub(super) fn write_config(dir: &Path, config: &Value) -> io::Result<()> {
-    write_private(&dir.join(MEMORY).join("config.json"), config)
-}
-
-fn write_private(path: &Path, value: &Value) -> io::Result<()> {
-    let mut options = fs::OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(&serde_json::to_vec(value).map_err(io::Error::other)?)
+    write_private(&dir.join(MEMORY).join("config.json"), config.to_string().as_bytes())
 }
 
 fn builder(
@@ -189,7 +182,7 @@ pub(in crate::driver) fn exec(
         // Without it, setting the filter needs a capability that is gone by then.
         described["noNewPrivileges"] = json!(true);
     }
-    write_private(&process, &described).map_err(failed)?;
+    write_private(&process, described.to_string().as_bytes()).map_err(failed)?;
     // libcontainer leaves a socket there with each command; a check that runs for months would leave millions.
     let root = dir.join(format!("exec-{}", std::process::id()));
     let copied = fs::create_dir_all(root.join(ID))

@@ -21,6 +21,7 @@ use crate::driver::cgroup::devices::{Kind, Rule, STANDARD};
 use crate::driver::cgroup::limits::Limits;
 use crate::driver::container::plan::Trait;
 use crate::driver::context::{Device, TaskContext};
+use crate::driver::error::failed_to;
 use crate::driver::users::{self, Identity};
 use crate::sys::fs::{Resolve, make_dirs};
 
@@ -33,11 +34,6 @@ pub(in crate::driver) struct Bundle {
     /// The state directory, with config.json below it.
     pub dir: PathBuf,
     pub identity: Identity,
-}
-
-fn told(doing: impl Into<String>) -> impl FnOnce(io::Error) -> String {
-    let doing = doing.into();
-    move |error| format!("{doing}: {error}")
 }
 
 /// The cgroup limits of a container.
@@ -75,14 +71,15 @@ pub(in crate::driver) fn prepare(
     cgroup: &Cgroup,
 ) -> Result<Bundle, String> {
     let (plan, state) = (&fitted(plan, context)?, &context.dirs.state);
-    rootfs::leave_the_hosts_mounts().map_err(told("make a mount namespace"))?;
+    rootfs::leave_the_hosts_mounts().map_err(failed_to("make a mount namespace"))?;
     let devices = planned_devices(plan, context)?;
     let guard = guard(plan, cgroup, &devices);
     let root = mount_root(plan, context, guard)?;
     let identity = identity(plan, context, &root)?;
     let work_dir = spec::work_dir(plan, context.image.as_ref());
     if plan.root == Root::Image {
-        make_work_dir(&root, Path::new(&work_dir)).map_err(told(format!("make {work_dir}")))?;
+        make_work_dir(&root, Path::new(&work_dir))
+            .map_err(failed_to(format!("make {work_dir}")))?;
     }
     let hostname = etc::hostname(plan, context.hostname.as_deref(), &context.alloc_id);
     let mut binds = Stage { dir: private_dir(state, "binds")?, binds: Vec::new() };
@@ -108,7 +105,7 @@ pub(in crate::driver) fn prepare(
         guard,
         hostname: &hostname,
     })?;
-    runtime::write_config(state, &config).map_err(told("write config.json"))?;
+    runtime::write_config(state, &config).map_err(failed_to("write config.json"))?;
     Ok(Bundle { dir: state.clone(), identity })
 }
 
@@ -116,7 +113,8 @@ pub(in crate::driver) fn prepare(
 fn fitted(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, String> {
     let mut plan =
         if plan.root == Root::Host { with_own_program(plan, context) } else { plan.clone() };
-    let status = fs::read_to_string("/proc/self/status").map_err(told("read /proc/self/status"))?;
+    let status =
+        fs::read_to_string("/proc/self/status").map_err(failed_to("read /proc/self/status"))?;
     let bounds = caps::bounds(&status);
     if plan.is(Trait::Privileged) || caps::is_all(&plan.capabilities) {
         plan.capabilities.retain(|cap| caps::has(bounds, cap));
@@ -126,7 +124,7 @@ fn fitted(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, 
     }
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)
         .map_err(io::Error::from)
-        .map_err(told("read the limits"))?;
+        .map_err(failed_to("read the limits"))?;
     let too_many = plan.bounds.ulimits.iter().find(|l| l.name == "RLIMIT_NOFILE" && l.hard > most);
     match too_many.filter(|_| !caps::has(bounds, "CAP_SYS_RESOURCE")) {
         Some(limit) => Err(format!(
@@ -150,7 +148,7 @@ fn private_dir(state: &Path, name: &str) -> Result<PathBuf, String> {
     let dir = state.join(name);
     match fs::DirBuilder::new().mode(0o755).create(&dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(told(format!("make {}", dir.display()))(error))
+            Err(failed_to(format!("make {}", dir.display()))(error))
         }
         Ok(()) | Err(_) => Ok(dir),
     }
@@ -164,7 +162,7 @@ fn mount_root(
     let state = &context.dirs.state;
     let root = private_dir(state, "rootfs")?;
     match plan.root {
-        Root::Host => rootfs::host_root(&root, &HOST_DIRS).map_err(told("make its root"))?,
+        Root::Host => rootfs::host_root(&root, &HOST_DIRS).map_err(failed_to("make its root"))?,
         Root::Image => {
             let image = context.image.as_ref().ok_or("no image was prepared")?;
             let (upper, work) = (private_dir(state, "upper")?, private_dir(state, "work")?);
@@ -173,7 +171,7 @@ fn mount_root(
                 Guard::NoNodes => MsFlags::MS_NODEV,
             };
             rootfs::overlay(&image.layers, &upper, &work, &root, flags)
-                .map_err(told("mount its image"))?;
+                .map_err(failed_to("mount its image"))?;
         }
     }
     Ok(root)
@@ -182,7 +180,7 @@ fn mount_root(
 /// Nomad: `exec` tasks are nobody unless the job says otherwise.
 fn identity(plan: &ContainerPlan, context: &TaskContext, root: &Path) -> Result<Identity, String> {
     let read = |path: &str| {
-        rootfs::read_in_root(root, path).map_err(told(format!("read the root's /{path}")))
+        rootfs::read_in_root(root, path).map_err(failed_to(format!("read the root's /{path}")))
     };
     let given = context.user.as_deref().filter(|user| !user.is_empty());
     let wanted = match plan.root {
@@ -272,7 +270,7 @@ fn opens_the_host(device: &DeviceNode) -> bool {
 
 fn look_up(device: &Device) -> Result<DeviceNode, String> {
     let path = &device.host_path;
-    let meta = fs::metadata(path).map_err(told(format!("device {}", path.display())))?;
+    let meta = fs::metadata(path).map_err(failed_to(format!("device {}", path.display())))?;
     let kind = match meta.mode() & libc::S_IFMT {
         libc::S_IFCHR => Kind::Char,
         libc::S_IFBLK => Kind::Block,
@@ -377,7 +375,7 @@ impl Stage {
         let mut show = |opened: io::Result<OwnedFd>, target: &str, access| {
             opened
                 .and_then(|fd| self.add(&fd, Path::new(target), access, Reach::Alone))
-                .map_err(told(format!("show {target}")))
+                .map_err(failed_to(format!("show {target}")))
         };
         show(
             rootfs::open_host_source(&dirs.shared, Missing::Refused),
@@ -433,12 +431,12 @@ impl Stage {
             if plan.root == Root::Image {
                 // As the resolv.conf of an image that was made with systemd-resolved.
                 rootfs::unlink_dangling(root, name)
-                    .map_err(told(format!("replace the image's /etc/{name}")))?;
+                    .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
             }
             fs::write(&path, text)
                 .and_then(|()| rootfs::open_host_source(&path, Missing::Refused))
                 .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, Reach::Alone))
-                .map_err(told(format!("show {}", target.display())))?;
+                .map_err(failed_to(format!("show {}", target.display())))?;
         }
         Ok(())
     }
@@ -454,7 +452,7 @@ impl Stage {
             let reach = if mount.follows_host { Reach::Follows } else { Reach::Alone };
             rootfs::open_host_source(&mount.source, Missing::Refused)
                 .and_then(|fd| self.add(&fd, &mount.target, access, reach))
-                .map_err(told(format!("mount {}", mount.source.display())))?;
+                .map_err(failed_to(format!("mount {}", mount.source.display())))?;
         }
         for mount in &plan.mounts {
             if mount.target == Path::new("/dev") {
@@ -486,7 +484,7 @@ impl Stage {
             let access = if is_read { Access::ReadOnly } else { Access::ReadWrite };
             opened
                 .and_then(|fd| self.add(&fd, &mount.target, access, mount.reach))
-                .map_err(told(format!("mount {}", source.display())))
+                .map_err(failed_to(format!("mount {}", source.display())))
                 .map_err(|why| {
                     let hint = "; write it with a `template`, or fetch it as an `artifact`";
                     if is_file { why + hint } else { why }
@@ -497,7 +495,7 @@ impl Stage {
                 logs.and_then(|fd| {
                     self.add(&fd, &mount.target.join(LOGS), Access::ReadOnly, Reach::Alone)
                 })
-                .map_err(told("protect the logs"))?;
+                .map_err(failed_to("protect the logs"))?;
             }
         }
         Ok(())

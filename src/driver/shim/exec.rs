@@ -20,6 +20,7 @@ use super::{run, spawn};
 use crate::driver::cgroup::Cgroup;
 use crate::driver::container::plan::ContainerPlan;
 use crate::driver::container::runtime;
+use crate::driver::error::failed_to;
 use crate::driver::plan::ProcessPlan;
 use crate::driver::process::Process;
 use crate::driver::session::{ExecRequest, TerminalSize};
@@ -74,11 +75,10 @@ fn read_request(socket: &mut UnixStream) -> io::Result<ExecRequest> {
 }
 
 fn start(dir: &Path, request: &ExecRequest) -> Result<Command, String> {
-    let told = |doing: &'static str| move |error: io::Error| format!("{doing}: {error}");
     let records = Records::at(dir);
-    let task = records.task().map_err(told("read task.json"))?;
+    let task = records.task().map_err(failed_to("read task.json"))?;
     let running = records.running().map_err(|_| "the task is not running".to_owned())?;
-    let process = Process::open(running.task).map_err(told("open the task's process"))?;
+    let process = Process::open(running.task).map_err(failed_to("open the task's process"))?;
     if !process.is_some_and(|process| process.is_alive()) {
         return Err("the task is not running".to_owned());
     }
@@ -96,7 +96,6 @@ fn beside_process(
     plan: &ProcessPlan,
     request: &ExecRequest,
 ) -> Result<Command, String> {
-    let told = |error: io::Error| format!("open its output: {error}");
     let (program, args) = request.command.split_first().ok_or("no command was given")?;
     let plan = ProcessPlan { command: program.clone(), args: args.to_vec(), ..plan.clone() };
     let mut context = task.context.clone();
@@ -106,7 +105,8 @@ fn beside_process(
     }
     let cgroup = Cgroup::of(&context.cgroup_parent, &context.alloc_id, &context.task)
         .map_err(|error| format!("find its cgroup: {error}"))?;
-    let (stdio, ours) = if request.tty { terminal(request.size) } else { pipes() }.map_err(told)?;
+    let (stdio, ours) = if request.tty { terminal(request.size) } else { pipes() }
+        .map_err(failed_to("open its output"))?;
     let pid = spawn::spawn(&plan, &context, &cgroup, stdio)?;
     Ok(Command { pid, ..ours })
 }
@@ -116,7 +116,6 @@ fn in_container(
     container: &ContainerPlan,
     request: &ExecRequest,
 ) -> Result<Command, String> {
-    let told = |error: io::Error| format!("open its output: {error}");
     if request.command.is_empty() {
         return Err("no command was given".to_owned());
     }
@@ -126,10 +125,11 @@ fn in_container(
         let terminal = runtime::Stdio::Terminal(Some((ws_col, ws_row)));
         let started = runtime::exec(dir, container, &request.command, env, terminal)?;
         let stdout = started.terminal.ok_or("no terminal came")?;
-        let stdin = stdout.try_clone().map_err(told)?;
+        let stdin = stdout.try_clone().map_err(failed_to("open its output"))?;
         return Ok(Command { pid: started.pid, stdin, stdout, stderr: None });
     }
-    let pipe = || pipe2(OFlag::O_CLOEXEC).map_err(|errno| told(errno.into()));
+    let pipe =
+        || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failed_to("open its output")(errno.into()));
     let ((their_in, stdin), (stdout, their_out), (stderr, their_err)) = (pipe()?, pipe()?, pipe()?);
     let stdio = runtime::Stdio::Files { stdin: their_in, stdout: their_out, stderr: their_err };
     let started = runtime::exec(dir, container, &request.command, env, stdio)?;

@@ -18,6 +18,7 @@ use crate::driver::container::plan::{ContainerPlan, Trait};
 use crate::driver::container::runtime::{self, Stdio};
 use crate::driver::container::setup;
 use crate::driver::context::TaskContext;
+use crate::driver::error::failed_to;
 use crate::driver::process::{Process, ProcessId, become_subreaper, boot_id};
 use crate::sys::clock::unix_nanos;
 
@@ -52,15 +53,14 @@ pub(super) fn adopt(dir: &Path) -> io::Result<()> {
     let process = Process::open(before.task)?;
     let running = Running { shim: own_id()?, ..before };
     records.write_running(&running)?;
-    say(&Report::Running(running.clone()))?;
     quieten()?;
+    say(&Report::Running(running.clone()))?;
     supervise(Supervised { records, running, cgroup, streams, process, is_child: false })
 }
 
 fn start(records: &Records) -> Result<Supervised, String> {
-    let told = |doing: &'static str| move |error: io::Error| format!("{doing}: {error}");
-    let task = records.task().map_err(told("read task.json"))?;
-    let cgroup = cgroup_of(&task).map_err(told("find its cgroup"))?;
+    let task = records.task().map_err(failed_to("read task.json"))?;
+    let cgroup = cgroup_of(&task).map_err(failed_to("find its cgroup"))?;
     let started = start_in(&task, &cgroup, records);
     if started.is_err() {
         // Undo our own step; what failed undid its own.
@@ -68,34 +68,33 @@ fn start(records: &Records) -> Result<Supervised, String> {
         drop(cgroup.remove());
     }
     let (running, streams) = started?;
-    let process = Process::open(running.task).map_err(told("open its process"))?;
-    quieten().map_err(told("prepare to wait"))?;
+    let process = Process::open(running.task).map_err(failed_to("open its process"))?;
+    quieten().map_err(failed_to("prepare to wait"))?;
     Ok(Supervised { records: records.clone(), running, cgroup, streams, process, is_child: true })
 }
 
 fn start_in(task: &Task, cgroup: &Cgroup, records: &Records) -> Result<(Running, Streams), String> {
-    let told = |doing: &'static str| move |error: io::Error| format!("{doing}: {error}");
     let context = &task.context;
-    cgroup.create(&limits(task)).map_err(told("make its cgroup"))?;
-    let mut streams = Streams::create(context).map_err(told("open its output"))?;
+    cgroup.create(&limits(task)).map_err(failed_to("make its cgroup"))?;
+    let mut streams = Streams::create(context).map_err(failed_to("open its output"))?;
     let pid = match &task.workload {
         Workload::Process(plan) => {
             let output = streams.take_output()?;
             if let Some(identity) = spawn::host_identity(context)? {
                 streams::give_to(&output, identity.uid, identity.gid)
-                    .map_err(told("hand over its output"))?;
+                    .map_err(failed_to("hand over its output"))?;
             }
             spawn::spawn(plan, context, cgroup, output.into())?
         }
         Workload::Container(plan) => start_container(plan, context, cgroup, &mut streams)?,
     };
     let running = Running {
-        task: ProcessId::of(pid).map_err(told("read its start time"))?,
-        shim: own_id().map_err(told("read the shim's start time"))?,
+        task: ProcessId::of(pid).map_err(failed_to("read its start time"))?,
+        shim: own_id().map_err(failed_to("read the shim's start time"))?,
         boot_id: boot_id(),
         started_at: unix_nanos(),
     };
-    records.write_running(&running).map_err(told("write run.json"))?;
+    records.write_running(&running).map_err(failed_to("write run.json"))?;
     Ok((running, streams))
 }
 
