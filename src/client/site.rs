@@ -134,14 +134,19 @@ impl Site {
     }
 }
 
-/// The time, with a random number.
+/// The [`steady`] time, with a random number.
 pub fn moment() -> super::task::lifecycle::Moment {
-    super::task::lifecycle::Moment { time: now(), random: ids::random_u64() }
+    super::task::lifecycle::Moment { time: steady(), random: ids::random_u64() }
 }
 
 /// The time.
 pub fn now() -> Timestamp {
     Timestamp(clock::unix_nanos())
+}
+
+/// The time for waits: they last as long as was asked, also when the clock is set meanwhile.
+pub fn steady() -> Timestamp {
+    Timestamp(clock::steady_nanos())
 }
 
 /// Has `wake` be no later than `time`.
@@ -151,8 +156,19 @@ pub fn sooner(wake: &mut Option<Timestamp>, time: Timestamp) {
 
 /// Completes at `time`; never when there is none.
 pub async fn until(time: Option<Timestamp>) {
+    until_steady(time.map(to_steady)).await;
+}
+
+/// The [`steady`] time at which the clock shows `time`, unless it is set.
+pub fn to_steady(time: Timestamp) -> Timestamp {
+    let wait = time.since(now());
+    steady().plus(wait)
+}
+
+/// Completes at a [`steady`] time; never when there is none.
+pub async fn until_steady(time: Option<Timestamp>) {
     match time {
-        Some(time) => tokio::time::sleep(time.since(now()).to_std()).await,
+        Some(time) => tokio::time::sleep(time.since(steady()).to_std()).await,
         None => std::future::pending().await,
     }
 }

@@ -1,5 +1,6 @@
 //! ◇ The only reader of the clocks. Decisions get the time as an argument.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use nix::time::ClockId;
@@ -24,6 +25,14 @@ pub fn monotonic() -> Instant {
 pub fn uptime() -> Duration {
     // Every Linux has that clock.
     ClockId::CLOCK_MONOTONIC.now().map(Duration::from).unwrap_or_default()
+}
+
+/// What [`unix_nanos`] would be had nobody set the clock since this process first asked.
+pub fn steady_nanos() -> i64 {
+    static FIRST: LazyLock<Reading> = LazyLock::new(Reading::now);
+    let Reading { wall, steady } = *FIRST;
+    let passed = monotonic().saturating_duration_since(steady).as_nanos();
+    wall.saturating_add(i64::try_from(passed).unwrap_or(i64::MAX))
 }
 
 /// Both clocks at a moment: the one that people and time servers set, and the one that only goes on.

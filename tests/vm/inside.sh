@@ -79,6 +79,30 @@ for jump in +3600 -7200 +3600; do
     [ \"\$(stead operator api /v1/allocations | grep -o '\"ClientStatus\":\"running\"' | wc -l)\" = 3 ] &&
     [ -n \"\$(stead node status -quiet -filter 'Status == \"ready\"')\" ] && stead var put -force clock now=$jump"
 done
+cat >/srv/again.hcl <<'JOB'
+job "again" {
+  type = "batch"
+  group "g" {
+    restart {
+      attempts = 1
+      delay    = "10s"
+    }
+    task "t" {
+      driver = "raw_exec"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "if mkdir /srv/once; then exit 1; fi; touch /srv/twice"]
+      }
+    }
+  }
+}
+JOB
+stead job run -detach /srv/again.hcl >/dev/null
+until_ok "a task waits to be started again" sh -c 'stead operator api /v1/job/again/allocations | grep -q Restarting'
+date -s "@$(($(date +%s) - 3600))" >/dev/null
+until_ok "no longer for a clock that is set back" test -e /srv/twice
+date -s "@$(($(date +%s) + 3600))" >/dev/null
+stead job stop -purge -detach again >/dev/null
 # A disk on which the file system gives up, as after an error of the hardware.
 truncate --size=200M /srv/disk.img
 mkfs.ext4 -q /srv/disk.img

@@ -225,7 +225,7 @@ impl Runner {
                 },
                 // A stream gives up nothing when it is not polled to its end.
                 Some(done) = self.work.next() => self.completed(done),
-                () = site::until(self.wake) => {
+                () = site::until_steady(self.wake) => {
                     self.wake = None;
                     Some(Event::Tick)
                 }
@@ -251,7 +251,7 @@ impl Runner {
         let Some(handle) = handle.filter(|one| one.signal(self.row.kill_signal).is_ok()) else {
             return;
         };
-        let limit = terms(&self.site, &self.alloc, &self.task).kill_timeout.to_std();
+        let limit = self.life.kill_timeout().to_std();
         if tokio::time::timeout(limit, handle.wait()).await.is_err() {
             drop(force(handle.clone()).await);
         }
@@ -331,7 +331,7 @@ impl Runner {
     fn completed(&mut self, done: Done) -> Option<Event> {
         match done {
             Done::Prepared(prepared) => {
-                self.prepared = Some(prepared);
+                (self.prepared, self.handle) = (Some(prepared), None);
                 Some(Event::Prepared)
             }
             Done::NotPrepared { told, hopeless } => Some(Event::NotPrepared { told, hopeless }),
@@ -394,7 +394,8 @@ impl Runner {
         self.preparing = CancellationToken::new();
         let cancelled = self.preparing.clone();
         let (site, alloc) = (Arc::clone(&self.site), Arc::clone(&self.alloc));
-        let (task, old) = (self.task.clone(), self.handle.take());
+        // The handle stays until what it left is surely gone: this may fail, or be given up.
+        let (task, old) = (self.task.clone(), self.handle.clone());
         let workload = Arc::clone(&self.workload);
         let (mailbox, templates) = (self.mailbox.clone(), self.templates.clone());
         let fetched = self.row.artifacts.clone();
@@ -467,7 +468,7 @@ impl Runner {
 
     fn send_kill_signal(&mut self) {
         let Some(handle) = &self.handle else { return };
-        let limit = terms(&self.site, &self.alloc, &self.task).kill_timeout.to_std();
+        let limit = self.life.kill_timeout().to_std();
         let asked =
             handle.signal(self.row.kill_signal).inspect(|()| self.row.asked_at = site::now());
         // It ended in this moment, or cannot be reached: then SIGKILL follows from here.

@@ -201,9 +201,9 @@ impl Runner {
                     self.serve(needs).await;
                     Vec::new()
                 }
-                () = site::until(self.wake) => {
+                () = site::until_steady(self.wake) => {
                     self.wake = None;
-                    self.life.step(Event::Tick, site::now())
+                    self.life.step(Event::Tick, site::steady())
                 }
             };
             self.act_all(actions).await;
@@ -254,7 +254,7 @@ impl Runner {
                 if refused {
                     return Vec::new();
                 }
-                self.life.step(Event::StartOver { reason }, site::now())
+                self.life.step(Event::StartOver { reason }, site::steady())
             }
         }
     }
@@ -291,10 +291,10 @@ impl Runner {
     fn stop(&mut self, delay: Delay) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.row.services.is_empty() {
-            actions.extend(self.life.step(Event::Listed, site::now()));
+            actions.extend(self.life.step(Event::Listed, site::steady()));
         }
         let event = if self.row.expired { Event::Expire(delay) } else { Event::Stop(delay) };
-        actions.extend(self.life.step(event, site::now()));
+        actions.extend(self.life.step(event, site::steady()));
         actions
     }
 
@@ -323,7 +323,7 @@ impl Runner {
     fn completed(&mut self, done: Done) -> Vec<Action> {
         match done {
             Done::Attached(result) => self.attached(result),
-            Done::Left => self.life.step(Event::Left, site::now()),
+            Done::Left => self.life.step(Event::Left, site::steady()),
             Done::Detached(failures) => {
                 self.tell_failures(&failures);
                 self.row.ended = true;
@@ -368,10 +368,10 @@ impl Runner {
                 let is_severed = runs && attached.is_new_network;
                 self.attached.send_replace(Arc::new(attached));
                 let mut actions = self.offer();
-                actions.extend(self.life.step(Event::Ready, site::now()));
+                actions.extend(self.life.step(Event::Ready, site::steady()));
                 if is_severed {
                     let reason = "The allocation's network had to be made anew".to_owned();
-                    actions.extend(self.life.step(Event::StartOver { reason }, site::now()));
+                    actions.extend(self.life.step(Event::StartOver { reason }, site::steady()));
                 }
                 actions
             }
@@ -380,7 +380,7 @@ impl Runner {
                 if let Some(what) = node::shortage(&reason) {
                     self.site.tell(&format!("Allocations fail: the machine is short of {what}"));
                 }
-                self.life.step(Event::NotReady(reason), site::now())
+                self.life.step(Event::NotReady(reason), site::steady())
             }
         };
         if self.life.is_done() {
@@ -422,12 +422,12 @@ impl Runner {
     fn look(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.row.services.is_empty() {
-            actions.extend(self.life.step(Event::Listed, site::now()));
+            actions.extend(self.life.step(Event::Listed, site::steady()));
         }
         for (task, line) in &self.lines {
             let report = line.view.borrow().report;
             let event = Event::Report { task: task.clone(), report };
-            actions.extend(self.life.step(event, site::now()));
+            actions.extend(self.life.step(event, site::steady()));
         }
         actions
     }
@@ -455,7 +455,7 @@ impl Runner {
                 return;
             }
             Action::WakeAt(time) => {
-                self.wake_at(time);
+                site::sooner(&mut self.wake, time);
                 return;
             }
             // What is being made is undone when it is there.
@@ -471,7 +471,7 @@ impl Runner {
     }
 
     fn wake_at(&mut self, time: Timestamp) {
-        site::sooner(&mut self.wake, time);
+        site::sooner(&mut self.wake, site::to_steady(time));
     }
 
     fn task_states(&self) -> BTreeMap<String, TaskState> {

@@ -42,7 +42,7 @@ pub struct Terms {
 /// A point in time, with a random number for what must not happen in step on many nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moment {
-    /// Wall-clock time.
+    /// Of a clock that nobody sets.
     pub time: Timestamp,
     /// Fresh for each step.
     pub random: u64,
@@ -198,7 +198,7 @@ impl Lifecycle {
     }
 
     /// Asks a task that was taken over to stop once more, if it was to be started again: the agent that asked may have ended
-    /// before the signal was sent, and nobody waits with SIGKILL.
+    /// before the signal was sent.
     pub fn resume(&mut self, now: Moment) -> Vec<Action> {
         let is_asked = matches!(self.purpose, Purpose::Again(_) | Purpose::Over);
         if self.state == State::Running && is_asked { self.send_signal(now) } else { Vec::new() }
@@ -227,6 +227,11 @@ impl Lifecycle {
     /// Whether it waits for its turn.
     pub fn is_waiting(&self) -> bool {
         self.state == State::Waiting
+    }
+
+    /// How long it has between the kill signal and SIGKILL.
+    pub fn kill_timeout(&self) -> Nanos {
+        self.terms.kill_timeout
     }
 
     /// New terms, from an update in place.
