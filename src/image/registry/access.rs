@@ -108,7 +108,9 @@ impl Access {
             }
         };
         let response = self.ask(&url, accept, from, known.as_ref()).await?;
-        if response.status() != StatusCode::UNAUTHORIZED {
+        // Only the registry says where its password goes, not a host that it redirects to.
+        if response.status() != StatusCode::UNAUTHORIZED || response.url().origin() != url.origin()
+        {
             return self.success(response).await;
         }
         let pass = self.authenticate(&response).await?;

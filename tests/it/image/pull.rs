@@ -494,6 +494,27 @@ fn a_password_goes_only_where_it_is_asked_for_and_a_token_is_used_until_it_is_re
 }
 
 #[test]
+fn a_host_that_the_registry_redirects_to_cannot_ask_for_its_password() {
+    test(async || {
+        let (fake, other, place) = (Fake::start().await, Fake::start().await, Place::new());
+        let path = "/v2/app/manifests/1";
+        let headers = vec![("Location", format!("http://{}{path}", other.host))];
+        fake.answer(path, Answer { status: 307, headers, ..Answer::default() });
+        other.guard(
+            "Bearer any",
+            &format!(r#"Bearer realm="http://{}/token",service="other""#, other.host),
+        );
+        let auth = Auth::Basic { username: "user".into(), password: "pass".into() };
+        let request = Request::new(format!("{}/app:1", fake.host).parse().unwrap()).auth(auth);
+        let error =
+            place.store_for(&fake.host).ensure(&request, &Progress::none()).await.unwrap_err();
+        assert_eq!(error.kind(), Kind::Denied, "{}", chain(&error));
+        assert_eq!(other.asked(path).len(), 1);
+        assert!(other.asked("/token?scope=repository%3Aapp%3Apull&service=other").is_empty());
+    });
+}
+
+#[test]
 fn an_answer_without_end_is_cut_off() {
     test(async || {
         let (fake, place, image) = (Fake::start().await, Place::new(), image(1, 1));
