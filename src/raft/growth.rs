@@ -105,6 +105,19 @@ pub fn next(seats: &[Seat], is_changing: bool, to: usize) -> Step {
     Step::Wait(reasons.join("; "))
 }
 
+/// Who votes in the end, for people. Where one of the `to` is not well, also what is wrong with it and with those who might take its place.
+pub fn outcome(seats: &[Seat], to: usize) -> String {
+    let voters = || seats.iter().filter(|seat| seat.is_voter);
+    let names: Vec<&str> = voters().map(|seat| seat.name.as_str()).collect();
+    let noun = if to == 1 { "server votes" } else { "servers vote" };
+    let text = format!("{to} {noun}: {}", names.join(", "));
+    if voters().all(|seat| seat.fault.is_none()) {
+        return text;
+    }
+    let reasons: Vec<String> = seats.iter().filter_map(Seat::obstacle).collect();
+    format!("{text}; but {}", reasons.join("; "))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -132,6 +145,7 @@ mod tests {
         let mut lost = vec![seat(1, true), seat(2, true), seat(3, true)];
         lost[1].fault = Some("not reached".into());
         assert_eq!(next(&lost, false, 3), Step::Done);
+        assert_eq!(outcome(&lost, 3), "3 servers vote: s1, s2, s3; but `s2`: not reached");
         lost.push(Seat { behind: None, ..seat(4, false) });
         assert!(
             matches!(next(&lost, false, 3), Step::Wait(why) if why.contains("given the state"))

@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How long one may take that is where it is known to be.
 pub(super) const ALIVE: Duration = Duration::from_secs(1);
 /// What is refused for so long is meant.
-const PATIENT: Duration = Duration::from_secs(10);
+const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// How often a server without a leader asks why it has none.
 const WONDER: Duration = Duration::from_secs(10);
 
@@ -240,13 +240,15 @@ impl Founding {
         Some(known.member.address).filter(|address| *address != told.address)
     }
 
-    /// Takes out those without a vote at whose address a voter is: they lost their disk, and are others since.
-    pub(super) async fn forget_replaced(&self) {
+    /// Takes out those without a vote at whose address a voter is that is `well`: they lost their disk, and are others since.
+    pub(super) async fn forget_replaced(&self, well: &BTreeSet<u64>) {
         let members = self.raft.members();
         let (voters, learners): (Vec<_>, Vec<_>) =
             members.iter().partition(|one| one.role == raft::Role::Voter);
         let is_old = |one: &&&MemberStatus| {
-            voters.iter().any(|voter| voter.member.address == one.member.address)
+            voters
+                .iter()
+                .any(|voter| well.contains(&voter.id) && voter.member.address == one.member.address)
         };
         let old: BTreeSet<u64> = learners.iter().filter(is_old).map(|one| one.id).collect();
         if old.is_empty() {
@@ -462,7 +464,7 @@ impl Founding {
                 let refusal = refusal(&failures);
                 let now = clock::monotonic();
                 refused = refusal.is_some().then(|| refused.unwrap_or(now));
-                if refused.is_none_or(|since| now - since > PATIENT) {
+                if refused.is_none_or(|since| now - since > REFUSED_FOR) {
                     self.raft.note_refusal(refusal);
                 }
                 // It may wait for days until there is somebody.
@@ -515,10 +517,14 @@ impl Founding {
 
     /// Whether others want to know who asks, or did: that they are gone opens nothing.
     fn have_acl(&self) -> bool {
+        self.note_acl();
+        self.companions.have_acl()
+    }
+
+    fn note_acl(&self) {
         if self.raft.has_other(|other| other.has_acl) {
             self.companions.note_acl(true);
         }
-        self.companions.have_acl()
     }
 
     /// Keeps in mind whom it has beside it.
@@ -527,7 +533,7 @@ impl Founding {
         loop {
             let (own, others): (Vec<_>, Vec<_>) =
                 members.borrow_and_update().iter().cloned().partition(|one| one.id == id);
-            self.have_acl();
+            self.note_acl();
             if !own.is_empty() {
                 self.companions.set(others.into_iter().map(|one| one.member.address).collect());
             }

@@ -64,12 +64,9 @@ impl Growing {
                 Step::Change(voters) => self.change(voters).await?,
                 Step::Done => {
                     self.is_over = true;
-                    self.founding.forget_replaced().await;
-                    let voters = seats.iter().filter(|seat| seat.is_voter);
-                    let names: Vec<&str> = voters.map(|seat| seat.name.as_str()).collect();
-                    let noun = if names.len() == 1 { "server votes" } else { "servers vote" };
-                    let text = format!("{} {noun}: {}", names.len(), names.join(", "));
-                    return Ok(Grown::Done(text));
+                    let well = seats.iter().filter(|seat| seat.fault.is_none());
+                    self.founding.forget_replaced(&well.map(|seat| seat.id).collect()).await;
+                    return Ok(Grown::Done(growth::outcome(&seats, self.to)));
                 }
                 Step::Wait(why) if why != self.told => {
                     self.told.clone_from(&why);

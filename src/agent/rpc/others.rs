@@ -80,11 +80,8 @@ impl api::Others for Others {
     }
 
     fn token(&self, is_server: bool, until: Timestamp) -> Result<(String, String), LocalError> {
-        let none = || RpcError::new(Kind::Invalid, "this agent is no server");
         let role = if is_server { Role::Server } else { Role::Client };
-        let made = self.founding.as_ref().ok_or_else(none);
-        let made = made.and_then(|founding| founding.token(role, until));
-        made.map_err(|error| LocalError { kind: error.kind, text: error.reason })
+        as_server(self.founding.as_ref(), |founding| founding.token(role, until))
     }
 
     fn have_acl(&self) -> bool {
@@ -100,16 +97,11 @@ impl api::Others for Others {
     }
 
     fn recover(&self) -> Result<(), LocalError> {
-        let none = || RpcError::new(Kind::Invalid, "this agent is no server");
-        let asked = self.founding.as_ref().ok_or_else(none).and_then(Founding::recover);
-        asked.map_err(|error| LocalError { kind: error.kind, text: error.reason })
+        as_server(self.founding.as_ref(), Founding::recover)
     }
 
     fn join(&self, addresses: Vec<String>) -> Result<(), LocalError> {
-        let none = || RpcError::new(Kind::Invalid, "this agent is no server");
-        let asked = self.founding.as_ref().ok_or_else(none);
-        let asked = asked.and_then(|founding| founding.look_for(addresses));
-        asked.map_err(|error| LocalError { kind: error.kind, text: error.reason })
+        as_server(self.founding.as_ref(), |founding| founding.look_for(addresses))
     }
 
     fn turn_to(&self, addresses: Vec<String>) -> Result<(), LocalError> {
@@ -269,4 +261,13 @@ fn no_path(node: &Node) -> String {
         NodeStatus::Down | NodeStatus::Disconnected => "it is not heard of; is its agent running?",
     };
     format!("No path to node {short} ({}) from this server: {hint}", node.name)
+}
+
+/// Does what only a server can.
+fn as_server<T>(
+    founding: Option<&Founding>,
+    work: impl FnOnce(&Founding) -> Result<T, RpcError>,
+) -> Result<T, LocalError> {
+    let founding = founding.ok_or_else(|| RpcError::new(Kind::Invalid, "this agent is no server"));
+    founding.and_then(work).map_err(|error| LocalError { kind: error.kind, text: error.reason })
 }
