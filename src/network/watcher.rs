@@ -1,8 +1,8 @@
 //! ◇ Hears what happens in nftables and tells the owner when another program did it. A hint, never a decision.
 
 use std::io;
-use std::sync::Weak;
-use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::{SyncSender, TrySendError};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::io::Interest;
@@ -49,13 +49,14 @@ async fn watch(notifications: AsyncFd<Notifications>, own: Own, owner: Weak<Sync
     while let Ok(mut ready) = notifications.readable().await {
         let seen = drain(notifications.get_ref(), &own);
         ready.clear_ready();
-        if seen.any {
-            let Some(owner) = owner.upgrade() else { return };
-            // A full mailbox is asked again after the pause, with all that came meanwhile.
-            if owner.try_send(Request::Changed(seen)).is_err() {
-                tracing::debug!("network: the owner is busy");
-            }
-            drop(owner);
+        let is_busy = |owner: Arc<SyncSender<Request>>| {
+            matches!(owner.try_send(Request::Changed(seen)), Err(TrySendError::Full(_)))
+        };
+        while seen.any && owner.upgrade().is_some_and(is_busy) {
+            tokio::time::sleep(SETTLE).await;
+        }
+        if owner.strong_count() == 0 {
+            return;
         }
         tokio::time::sleep(SETTLE).await;
     }

@@ -345,11 +345,14 @@ pub enum Intent {
 impl Intent {
     /// Whether it brings something new, for which a disk that is all but full has no room. What ends, removes or tells has.
     pub fn adds(&self) -> bool {
+        if let Self::PutRow { table, .. } = self {
+            // A new salt ends a token.
+            return *table != RowTable::Salts;
+        }
         matches!(
             self,
             Self::RegisterJob { .. }
                 | Self::Restore(Restoration::Begin { .. })
-                | Self::PutRow { .. }
                 | Self::PutVariable { .. }
         )
     }

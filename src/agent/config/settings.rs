@@ -124,16 +124,15 @@ impl Settings {
         fits.map(Some).ok_or_else(|| self.refuse(path, "the number is out of range"))
     }
 
-    /// A duration.
+    /// A duration; none is negative.
     pub(super) fn duration(&self, path: &str) -> Result<Option<Nanos>, ConfigError> {
-        match self.get(path) {
-            None => Ok(None),
-            Some(Value::String(text)) => match duration::parse(text) {
-                Ok(duration) => Ok(Some(duration)),
-                Err(_) => Err(self.refuse(path, "it must be a duration such as 30s, 5m or 1h30m")),
-            },
-            Some(value) => Ok(value.as_i64().map(Nanos::from_secs)),
-        }
+        let Some(value) = self.get(path) else { return Ok(None) };
+        let read = match value.as_str() {
+            Some(text) => duration::parse(text).ok(),
+            None => value.as_i64().map(Nanos::from_secs),
+        };
+        let read = read.filter(|duration| *duration >= Nanos::ZERO).map(Some);
+        read.ok_or_else(|| self.refuse(path, "it must be a duration such as 30s, 5m or 1h30m"))
     }
 
     /// A list of texts.

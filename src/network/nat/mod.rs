@@ -193,7 +193,7 @@ mod tests {
             for _ in 0..2 {
                 nat.replace(&table, &rules::elements(&many)).unwrap();
             }
-            assert_eq!(nat.count(rules::PROBE_SEEN).unwrap(), 0);
+            assert_eq!(nat.count(rules::ProbeTarget::of(rules::Family::V4).seen).unwrap(), 0);
 
             let elements = rules::elements(&few);
             nat.replace(&table, &elements).unwrap();
