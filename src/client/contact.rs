@@ -59,6 +59,12 @@ impl Contact {
         }
     }
 
+    /// Whether servers still bear the silence since their last answer.
+    pub fn is_leased(&self) -> bool {
+        let Heard { at, ttl, .. } = *self.last();
+        at.elapsed() < ttl
+    }
+
     /// From now on the next agent knows when the last answer was.
     pub fn record(&self) {
         if !self.counts.swap(true, Ordering::Relaxed) {

@@ -87,6 +87,10 @@ impl Server {
         let heard = nodes::Event::Heard(id.clone(), answer);
         loops.nodes.send(heard).await.map_err(|_| ServerError::NoLeader)?;
         let ttl: Nanos = answered.await.map_err(|_| ServerError::NoLeader)?;
+        // One that is cut off promises nothing: the others may be replacing what the node runs.
+        if !self.raft().is_led() {
+            return Err(ServerError::NoLeader);
+        }
         let state = self.state();
         let has_neighbours = state.nodes().any(|node| node.id != *id && node.is_ready());
         // One that stood still does not know that it was replaced, and would seem to have forgotten all since.

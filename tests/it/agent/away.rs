@@ -97,6 +97,37 @@ fn what_may_not_outlast_its_servers_ends_by_itself() {
 }
 
 #[test]
+fn a_leader_that_is_cut_off_keeps_nothing_running_that_the_others_replace() {
+    let Some(lan) =
+        Lan::new("a_leader_that_is_cut_off_keeps_nothing_running_that_the_others_replace")
+    else {
+        return;
+    };
+    let mut others = three(&lan);
+    let server = others.remove(0);
+    let client = lan.client_of(&server);
+    // It goes before the others, whose votes it needs to clear up.
+    let cluster = Cluster { server, client };
+    let server = &cluster.server;
+    let group = "group \"app\" {\n disconnect {\n stop_on_client_after = \"2s\"\n }";
+    server.run_job("sleeper.hcl", &SLEEPER.replace("group \"app\" {", group));
+    server.alloc_with("sleeper", "running");
+    assert_eq!(cluster.client.api("/v1/agent/servers").as_array().unwrap().len(), 3);
+    // The node still reaches the one that led.
+    for other in &others {
+        lan.unplug(other);
+    }
+    cluster.client.logs(&["no server answers, so it ends"]);
+    for other in &others {
+        lan.plug(other);
+    }
+    eventually("the servers go on", || {
+        server.cli(&["var", "put", "-force", "a", "k=v"]).status.success().then_some(())
+    });
+    server.alloc_with("sleeper", "failed");
+}
+
+#[test]
 fn an_allocation_waits_for_its_node_as_long_as_it_may() {
     let Some(lan) = Lan::new("an_allocation_waits_for_its_node_as_long_as_it_may") else {
         return;
