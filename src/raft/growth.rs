@@ -87,10 +87,8 @@ pub fn next(seats: &[Seat], is_changing: bool, to: usize) -> Step {
     fit.sort_by_key(|seat| (!seat.is_leader, !seat.is_voter, seat.id));
     let voters = seats.iter().filter(|seat| seat.is_voter).count();
     let fit_voters = fit.iter().filter(|seat| seat.is_voter).count();
-    // One that is lost keeps its vote until somebody is there to take it over.
-    let learns = |seat: &&Seat| !seat.is_voter && seat.fault.is_none() && seat.obstacle().is_some();
-    let coming = fit.len() + seats.iter().filter(learns).count();
-    if voters == to && (fit_voters == to || coming < to) {
+    // One that is lost keeps its vote until it is back or another takes it over. Until then no further one may be lost: that is not done.
+    if voters == to && fit_voters == to {
         return Step::Done;
     }
     if fit.len() >= to {
@@ -103,19 +101,6 @@ pub fn next(seats: &[Seat], is_changing: bool, to: usize) -> Step {
         reasons.insert(0, format!("{missing} more {noun} to join"));
     }
     Step::Wait(reasons.join("; "))
-}
-
-/// Who votes in the end, for people. Where one of the `to` is not well, also what is wrong with it and with those who might take its place.
-pub fn outcome(seats: &[Seat], to: usize) -> String {
-    let voters = || seats.iter().filter(|seat| seat.is_voter);
-    let names: Vec<&str> = voters().map(|seat| seat.name.as_str()).collect();
-    let noun = if to == 1 { "server votes" } else { "servers vote" };
-    let text = format!("{to} {noun}: {}", names.join(", "));
-    if voters().all(|seat| seat.fault.is_none()) {
-        return text;
-    }
-    let reasons: Vec<String> = seats.iter().filter_map(Seat::obstacle).collect();
-    format!("{text}; but {}", reasons.join("; "))
 }
 
 #[cfg(test)]
@@ -144,8 +129,7 @@ mod tests {
         assert!(matches!(next(&three, false, 2), Step::Refuse(why) if why.contains("odd")));
         let mut lost = vec![seat(1, true), seat(2, true), seat(3, true)];
         lost[1].fault = Some("not reached".into());
-        assert_eq!(next(&lost, false, 3), Step::Done);
-        assert_eq!(outcome(&lost, 3), "3 servers vote: s1, s2, s3; but `s2`: not reached");
+        assert_eq!(next(&lost, false, 3), Step::Wait("`s2`: not reached".into()));
         lost.push(Seat { behind: None, ..seat(4, false) });
         assert!(
             matches!(next(&lost, false, 3), Step::Wait(why) if why.contains("given the state"))

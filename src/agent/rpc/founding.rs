@@ -1,7 +1,7 @@
 //! ◇ How a server comes into a cluster: those that wait for one look for each other until one of them founds it; the leader of one
 //! that is there takes in whoever asks, without a vote; and a member that has moved tells where it is.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -238,26 +238,6 @@ impl Founding {
         let told = other.known.get(&other.id)?;
         let known = self.raft.members().into_iter().find(|known| known.id == other.id)?;
         Some(known.member.address).filter(|address| *address != told.address)
-    }
-
-    /// Takes out those without a vote at whose address a voter is that is `well`: they lost their disk, and are others since.
-    pub(super) async fn forget_replaced(&self, well: &BTreeSet<u64>) {
-        let members = self.raft.members();
-        let (voters, learners): (Vec<_>, Vec<_>) =
-            members.iter().partition(|one| one.role == raft::Role::Voter);
-        let is_old = |one: &&&MemberStatus| {
-            voters
-                .iter()
-                .any(|voter| well.contains(&voter.id) && voter.member.address == one.member.address)
-        };
-        let old: BTreeSet<u64> = learners.iter().filter(is_old).map(|one| one.id).collect();
-        if old.is_empty() {
-            return;
-        }
-        if let Err(error) = self.raft.remove(old).await {
-            // It is listed for longer, and does no harm.
-            tracing::info!(%error, "a server that lost its disk stays listed");
-        }
     }
 
     /// Raft finds it there from now on: of servers that have all moved, none can lead and tell the cluster so.

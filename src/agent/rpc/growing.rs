@@ -64,9 +64,12 @@ impl Growing {
                 Step::Change(voters) => self.change(voters).await?,
                 Step::Done => {
                     self.is_over = true;
-                    let well = seats.iter().filter(|seat| seat.fault.is_none());
-                    self.founding.forget_replaced(&well.map(|seat| seat.id).collect()).await;
-                    return Ok(Grown::Done(growth::outcome(&seats, self.to)));
+                    self.forget_replaced().await;
+                    let voters = seats.iter().filter(|seat| seat.is_voter);
+                    let names: Vec<&str> = voters.map(|seat| seat.name.as_str()).collect();
+                    let noun = if names.len() == 1 { "server votes" } else { "servers vote" };
+                    let text = format!("{} {noun}: {}", names.len(), names.join(", "));
+                    return Ok(Grown::Done(text));
                 }
                 Step::Wait(why) if why != self.told => {
                     self.told.clone_from(&why);
@@ -87,6 +90,25 @@ impl Growing {
         });
         let done = done.await.map_err(|_| away("this agent stops"))?;
         done.map_err(|error| away(&format!("{error}; run it again, it goes on")))
+    }
+
+    /// Takes out those without a vote at whose address a voter is: they lost their disk, and are others since. Only when all voters
+    /// are well: else it may be the voter that was replaced.
+    async fn forget_replaced(&self) {
+        let members = self.founding.raft().members();
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            members.iter().partition(|one| one.role == Role::Voter);
+        let is_old = |one: &&&MemberStatus| {
+            voters.iter().any(|voter| voter.member.address == one.member.address)
+        };
+        let old: BTreeSet<u64> = learners.iter().filter(is_old).map(|one| one.id).collect();
+        if old.is_empty() {
+            return;
+        }
+        if let Err(error) = self.founding.raft().remove(old).await {
+            // It is listed for longer, and does no harm.
+            tracing::info!(%error, "a server that lost its disk stays listed");
+        }
     }
 
     /// Every member, as it is now.
