@@ -1,7 +1,8 @@
 //! ◇ From flags to a running agent to its end.
 
 use std::cell::LazyCell;
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -105,10 +106,26 @@ pub struct Checked {
 pub fn check(options: &Options) -> anyhow::Result<Checked> {
     let config = settle(options)?;
     build::check_certificates(&config)?;
-    let around = look_around(&config);
+    let around = [foreign_addresses(&config), look_around(&config)].concat();
     let Config { mut warnings, http_port, rpc_port, data_dir, .. } = config;
     warnings.extend(around);
     Ok(Checked { warnings, ports: [http_port, rpc_port], data_dir })
+}
+
+/// The addresses to listen on that this machine does not have, as after a move.
+fn foreign_addresses(config: &Config) -> Vec<String> {
+    let wanted: BTreeSet<IpAddr> =
+        config.http_bind.iter().copied().chain([config.rpc_bind]).collect();
+    let is_foreign = |address: &IpAddr| {
+        UdpSocket::bind((*address, 0))
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
+    };
+    let told = |address| {
+        format!(
+            "this machine has no address {address} to listen on; change `bind_addr` or `addresses`"
+        )
+    };
+    wanted.into_iter().filter(is_foreign).map(told).collect()
 }
 
 /// What of the configuration does not fit this machine as it is now.

@@ -207,7 +207,7 @@ mod tests {
             writeln!(out, "{{\"Format\":{format}}}").unwrap();
             read(&out.finish().unwrap()).unwrap_err().to_string()
         };
-        assert_eq!(newer(9), "it has format 9, this binary knows up to 2; use a newer one");
+        assert_eq!(newer(9), "it has format 9, this binary knows up to 3; use a newer one");
         assert_eq!(newer(0), "it is no snapshot of stead");
         assert_eq!(read(b"hello").unwrap_err().to_string(), "it is no snapshot of stead");
         let mut out = GzEncoder::new(Vec::new(), Compression::fast());

@@ -20,7 +20,10 @@ pub(super) async fn agent(cx: &Context, method: &Method, path: &str, query: &Que
         ("self", &Method::GET) => answer::plain(query, &cx.facts.agent_self()),
         ("members", &Method::GET) => answer::plain(query, &cx.facts.members()),
         ("health", &Method::GET) => health(cx, query),
-        ("servers", &Method::GET) => answer::plain(query, &cx.facts.peers()),
+        ("servers", &Method::GET) => {
+            let known = cx.others.as_ref().and_then(|others| others.servers());
+            answer::plain(query, &known.unwrap_or_else(|| cx.facts.peers()))
+        }
         ("servers", &(Method::PUT | Method::POST)) => servers::turn_to(cx, query),
         ("join", &(Method::PUT | Method::POST)) => servers::join(cx, query),
         ("force-leave", &(Method::PUT | Method::POST)) => servers::leave(cx, query).await,

@@ -106,6 +106,11 @@ pub trait Others: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Where the servers are looked for now. Of a node that is none.
+    fn servers(&self) -> Option<Vec<String>> {
+        None
+    }
+
     /// What is wrong with another server, as this one found. Of the leader.
     fn trouble(&self, _server: &str) -> Option<String> {
         None

@@ -88,6 +88,10 @@ impl api::Others for Others {
         self.servers.have_acl()
     }
 
+    fn servers(&self) -> Option<Vec<String>> {
+        self.founding.is_none().then(|| self.servers.all())
+    }
+
     fn trouble(&self, server: &str) -> Option<String> {
         self.founding
             .as_ref()?

@@ -134,8 +134,8 @@ fn a_rich_job_is_read_whole() {
 
 #[test]
 fn a_name_that_no_file_could_bear_is_refused() {
-    let mut job = rich();
-    job["TaskGroups"][0]["Tasks"][0]["Name"] = json!("n".repeat(250));
+    let task = json!({"Name": "n".repeat(250), "Driver": "exec"});
+    let job = json!({"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [task]}]});
     let (job, dropped) = Job::decode(job).unwrap();
     let refused = admit(job, &dropped, &Surroundings::default()).unwrap_err().to_string();
     assert!(refused.contains("longer than 200 bytes"), "{refused}");

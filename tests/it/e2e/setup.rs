@@ -119,6 +119,10 @@ fn the_doctor_says_what_is_wrong_and_ends_accordingly() {
     for finding in findings.iter().filter(|finding| finding["State"] != "good") {
         assert!(finding["Cure"].is_string(), "{finding}");
     }
+    let moved = agent.dir().join("moved.hcl");
+    std::fs::write(&moved, r#"addresses { http = "203.0.113.7" }"#).unwrap();
+    let out = agent.cli(&["doctor", "-config", moved.to_str().unwrap()]);
+    assert!(String::from_utf8_lossy(&out.stdout).contains("has no address 203.0.113.7"), "{out:?}");
 }
 
 #[test]
