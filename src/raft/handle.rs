@@ -514,7 +514,10 @@ impl RaftHandle {
 
     /// Changes what is known of a member: its name, its addresses.
     pub async fn set_member(&self, id: u64, member: Member) -> Result<(), MembershipError> {
-        members::set_member(&self.inner.desk.raft, id, member).await
+        // A leader that moved and is replaced meanwhile would wait for ever: its successor looks for it where it was.
+        let changed = self.in_time(members::set_member(&self.inner.desk.raft, id, member)).await;
+        let attempt = "change a member's address";
+        changed.map_err(|error| MembershipError { attempt, reason: error.to_string() })?
     }
 
     /// Takes members out that have no vote.

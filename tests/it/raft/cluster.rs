@@ -202,3 +202,14 @@ async fn calls_for_another_server_or_cluster_are_refused() {
     ask(call(one.id(), "ours", 1)).await.unwrap();
     one.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_cut_off_gives_up_telling_its_new_address() {
+    let three = Three::start().await;
+    let leader = three.leader().await;
+    put(&leader, "k", 1).await;
+    three.net.cut.lock().unwrap().extend(three.servers.keys());
+    let told = tokio::time::timeout(LONG, leader.set_member(leader.id(), member("moved"))).await;
+    assert!(matches!(told, Ok(Err(_))), "{told:?}");
+    three.stop().await;
+}
