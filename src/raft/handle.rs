@@ -1,6 +1,6 @@
 //! A server of the cluster, opened.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +20,7 @@ use super::keeper::{self, Keeper};
 use super::leadership::{self, Leadership};
 use super::log::{DiskState, LogStore};
 use super::machine::Machine;
-use super::members::{self, MemberStatus, MembershipError, Progress};
+use super::members::{self, MemberChange, MemberStatus, MembershipError, Progress};
 use super::net::{Acked, Desk, Network, Reached, RpcKind, Sendings, serve};
 use super::outcast::Outcast;
 use super::proposer::{self, Proposal};
@@ -448,24 +448,6 @@ impl RaftHandle {
         bootstrap(&self.inner.desk.raft, members).await
     }
 
-    /// Takes a server in without a vote, and waits until it has caught up.
-    pub async fn add_learner(&self, id: u64, member: Member) -> Result<(), MembershipError> {
-        self.add(id, member, true).await
-    }
-
-    /// Takes a server in without a vote; it catches up later.
-    pub async fn take_in(&self, id: u64, member: Member) -> Result<(), MembershipError> {
-        self.add(id, member, false).await
-    }
-
-    async fn add(&self, id: u64, member: Member, waits: bool) -> Result<(), MembershipError> {
-        if !self.inner.log.is_kept() {
-            let reason = KEEPS_NOTHING.to_owned();
-            return Err(MembershipError { attempt: "add a learner", reason });
-        }
-        members::add_learner(&self.inner.desk.raft, id, member, waits).await
-    }
-
     /// How far each other server has come; nobody when this one does not lead.
     pub fn progress(&self) -> BTreeMap<u64, Progress> {
         members::progress(&self.inner.desk.raft, &self.inner.sendings)
@@ -507,22 +489,17 @@ impl RaftHandle {
         members::is_changing(&self.inner.desk.raft)
     }
 
-    /// Makes exactly these members the voters, in one joint change; those that no longer vote go on learning.
-    pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), MembershipError> {
-        members::set_voters(&self.inner.desk.raft, voters).await
-    }
-
-    /// Changes what is known of a member: its name, its addresses.
-    pub async fn set_member(&self, id: u64, member: Member) -> Result<(), MembershipError> {
-        // A leader that moved and is replaced meanwhile would wait for ever: its successor looks for it where it was.
-        let changed = self.in_time(members::set_member(&self.inner.desk.raft, id, member)).await;
-        let attempt = "change a member's address";
+    /// Changes the members. Waits no longer than for a proposal: a leader that moved and is replaced meanwhile would wait for
+    /// ever. The change itself goes on, also when who asked goes away: one of the voters must not be left between its two steps.
+    pub async fn change_members(&self, change: MemberChange) -> Result<(), MembershipError> {
+        let attempt = change.attempt();
+        if matches!(change, MemberChange::TakeIn(..)) && !self.inner.log.is_kept() {
+            return Err(MembershipError { attempt, reason: KEEPS_NOTHING.to_owned() });
+        }
+        let changing =
+            self.inner.tasks.persist("members", change.make(self.inner.desk.raft.clone()));
+        let changed = self.in_time(changing).await;
         changed.map_err(|error| MembershipError { attempt, reason: error.to_string() })?
-    }
-
-    /// Takes members out that have no vote.
-    pub async fn remove(&self, ids: BTreeSet<u64>) -> Result<(), MembershipError> {
-        members::remove(&self.inner.desk.raft, ids).await
     }
 
     /// Asks another voter to lead. That it does is told by [`RaftHandle::leadership`].

@@ -51,8 +51,43 @@ impl MembershipError {
     }
 }
 
-fn failed(attempt: &'static str) -> impl FnOnce(String) -> MembershipError {
-    move |reason| MembershipError { attempt, reason }
+/// What can be changed of the members.
+#[derive(Debug, Clone)]
+pub enum MemberChange {
+    /// Takes a server in without a vote; it catches up later.
+    TakeIn(u64, Member),
+    /// Changes what is known of a member: its name, its addresses.
+    Update(u64, Member),
+    /// Makes exactly these the voters, in one joint change. Those that no longer vote go on learning.
+    Voters(BTreeSet<u64>),
+    /// Takes members out that have no vote.
+    Remove(BTreeSet<u64>),
+}
+
+impl MemberChange {
+    pub(super) fn attempt(&self) -> &'static str {
+        match self {
+            Self::TakeIn(..) => "add a learner",
+            Self::Update(..) => "change a member's address",
+            Self::Voters(_) => "change the voters",
+            Self::Remove(_) => "remove members",
+        }
+    }
+
+    /// Has it agreed on, however long that takes.
+    pub(super) async fn make(self, raft: Openraft) -> Result<(), MembershipError> {
+        let attempt = self.attempt();
+        let change = |change: ChangeMembers<u64, Member>| raft.change_membership(change, true);
+        let changed = match self {
+            Self::TakeIn(id, member) => raft.add_learner(id, member, false).await,
+            Self::Update(id, member) => {
+                change(ChangeMembers::SetNodes([(id, member)].into())).await
+            }
+            Self::Voters(ids) => change(ChangeMembers::ReplaceAllVoters(ids)).await,
+            Self::Remove(ids) => change(ChangeMembers::RemoveNodes(ids)).await,
+        };
+        changed.map(drop).map_err(|error| MembershipError { attempt, reason: error.to_string() })
+    }
 }
 
 pub(super) fn list(raft: &Openraft) -> Vec<MemberStatus> {
@@ -76,26 +111,6 @@ pub(super) fn peer(raft: &Openraft, id: u64) -> Option<Peer> {
     let seen = metrics.borrow_watched();
     let member = seen.membership_config.membership().get_node(&id)?.clone();
     Some(Peer { id, member })
-}
-
-/// Takes a server in as a learner, and waits until it has caught up if asked to.
-pub(super) async fn add_learner(
-    raft: &Openraft,
-    id: u64,
-    member: Member,
-    waits: bool,
-) -> Result<(), MembershipError> {
-    let added = raft.add_learner(id, member, waits).await;
-    added.map(drop).map_err(|error| failed("add a learner")(error.to_string()))
-}
-
-/// Makes exactly these the voters, in one joint change. Those that no longer vote go on learning.
-pub(super) async fn set_voters(
-    raft: &Openraft,
-    voters: BTreeSet<u64>,
-) -> Result<(), MembershipError> {
-    let changed = raft.change_membership(voters, true).await;
-    changed.map(drop).map_err(|error| failed("change the voters")(error.to_string()))
 }
 
 /// Whether the voters are being changed.
@@ -137,21 +152,4 @@ pub(super) fn progress(raft: &Openraft, sendings: &Sendings) -> BTreeMap<u64, Pr
             (*id, Progress { index, silence: heard(id), rows: sendings.of(*id) })
         })
         .collect()
-}
-
-/// Changes what is known of a member: its address, its name.
-pub(super) async fn set_member(
-    raft: &Openraft,
-    id: u64,
-    member: Member,
-) -> Result<(), MembershipError> {
-    let change = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
-    let changed = raft.change_membership(change, true).await;
-    changed.map(drop).map_err(|error| failed("change a member's address")(error.to_string()))
-}
-
-/// Takes learners out.
-pub(super) async fn remove(raft: &Openraft, ids: BTreeSet<u64>) -> Result<(), MembershipError> {
-    let changed = raft.change_membership(ChangeMembers::RemoveNodes(ids), true).await;
-    changed.map(drop).map_err(|error| failed("remove members")(error.to_string()))
 }

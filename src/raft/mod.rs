@@ -53,7 +53,7 @@ pub use error::{OpenError, ProposeError, RpcError};
 pub use handle::{RaftHandle, open};
 pub use leadership::{Leadership, Peer};
 pub use log::LogError;
-pub use members::{MemberStatus, MembershipError, Progress, Role};
+pub use members::{MemberChange, MemberStatus, MembershipError, Progress, Role};
 pub use net::{RpcKind, Transport, TransportError, Unconnected};
 pub use recovery::{RecoveryError, belongs, given_up, named, prepare, withdraw};
 pub use stats::RaftStats;

@@ -17,7 +17,7 @@ use super::peers::Peers;
 use super::server_addresses::ServerAddresses;
 use super::tls::Role;
 use crate::model::Timestamp;
-use crate::raft::{self, Member, MemberStatus, RaftHandle};
+use crate::raft::{self, Member, MemberChange, MemberStatus, RaftHandle};
 use crate::secrets::Keyring;
 use crate::sys::report::{self, Kind};
 use crate::sys::tasks::Stop;
@@ -164,14 +164,16 @@ impl Founding {
         let known = self.raft.members().into_iter().find(|known| known.id == other.id);
         let done = match (known, other.standing) {
             (Some(known), _) if known.member == *member => return Ok(()),
-            (Some(_), _) => self.raft.set_member(other.id, member.clone()).await,
+            (Some(_), _) => {
+                self.raft.change_members(MemberChange::Update(other.id, member.clone())).await
+            }
             (None, Standing::Waits { .. } | Standing::Joins) => {
                 self.check_name(member)?;
                 let line = self.lines.line(&member.address).await?;
                 let key = self.secrets.keyring.share();
                 line.ask::<_, ()>(SHARE, &key, PATIENCE).await?;
                 tracing::info!(server = %member.name, address = %member.address, "a server joins");
-                self.raft.take_in(other.id, member.clone()).await
+                self.raft.change_members(MemberChange::TakeIn(other.id, member.clone())).await
             }
             (None, Standing::Belongs) if self.was_here(other) => {
                 let text = "this server was taken out of the cluster; to have it join as a new one, stop it, delete `server` in its data directory, and start it";
@@ -401,7 +403,10 @@ impl Founding {
     /// What it takes to be known; why it is not yet.
     async fn round(&self) -> Result<(), (String, Vec<RpcError>)> {
         if self.raft.leadership().borrow().is_leader() {
-            let noted = self.raft.set_member(self.raft.id(), self.member.clone()).await;
+            let noted = self
+                .raft
+                .change_members(MemberChange::Update(self.raft.id(), self.member.clone()))
+                .await;
             return noted.map_err(|error| (error.to_string(), Vec::new()));
         }
         let (answers, failures) = self.ask_all().await;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use tokio::sync::oneshot;
 
 use super::RpcError;
 use super::condition::trouble;
@@ -15,20 +14,15 @@ use super::founding::{Founding, Look};
 use crate::http::local::LocalError;
 use crate::http::onward::Grown;
 use crate::raft::growth::{self, Seat, Step};
-use crate::raft::{Member, MemberStatus, Role};
+use crate::raft::{Member, MemberChange, MemberStatus, Role};
 use crate::sys::report::Kind;
-use crate::sys::tasks::Tasks;
 
 /// Between two looks.
 const AGAIN: Duration = Duration::from_millis(500);
 
 /// Changes how many servers vote; tells what is waited for, and at last that it is done.
-pub(super) fn tell(
-    founding: Founding,
-    tasks: Tasks,
-    to: usize,
-) -> BoxStream<'static, Result<Grown, LocalError>> {
-    let growing = Growing { founding, tasks, to, told: String::new(), is_over: false };
+pub(super) fn tell(founding: Founding, to: usize) -> BoxStream<'static, Result<Grown, LocalError>> {
+    let growing = Growing { founding, to, told: String::new(), is_over: false };
     let told = stream::unfold(growing, |mut growing| async move {
         if growing.is_over {
             return None;
@@ -45,7 +39,6 @@ type Looked = Result<Option<(Look, i64)>, RpcError>;
 
 struct Growing {
     founding: Founding,
-    tasks: Tasks,
     to: usize,
     told: String,
     is_over: bool,
@@ -80,15 +73,8 @@ impl Growing {
         }
     }
 
-    /// In a task of its own: it has two steps, and must not be left between them.
     async fn change(&self, voters: BTreeSet<u64>) -> Result<(), LocalError> {
-        let (tell, done) = oneshot::channel();
-        let raft = self.founding.raft().clone();
-        self.tasks.spawn("voters", async move {
-            // Whoever asked may have gone.
-            let _gone = tell.send(raft.set_voters(voters).await).is_err();
-        });
-        let done = done.await.map_err(|_| away("this agent stops"))?;
+        let done = self.founding.raft().change_members(MemberChange::Voters(voters)).await;
         done.map_err(|error| away(&format!("{error}; run it again, it goes on")))
     }
 
@@ -105,7 +91,7 @@ impl Growing {
         if old.is_empty() {
             return;
         }
-        if let Err(error) = self.founding.raft().remove(old).await {
+        if let Err(error) = self.founding.raft().change_members(MemberChange::Remove(old)).await {
             // It is listed for longer, and does no harm.
             tracing::info!(%error, "a server that lost its disk stays listed");
         }

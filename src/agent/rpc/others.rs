@@ -74,7 +74,7 @@ impl api::Others for Others {
 
     fn grow(&self, to: usize) -> BoxStream<'static, Result<Grown, LocalError>> {
         match &self.founding {
-            Some(founding) => growing::tell(founding.clone(), self.tasks.clone(), to),
+            Some(founding) => growing::tell(founding.clone(), to),
             None => stream::empty().boxed(),
         }
     }

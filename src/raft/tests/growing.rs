@@ -17,8 +17,8 @@ use crate::raft::growth::{Seat, Step, next};
 use crate::raft::handle::{start, without_disk};
 use crate::raft::log::LogStore;
 use crate::raft::{
-    Bootstrap, Leadership, Member, RaftConfig, RaftHandle, Retention, Role, RpcKind, Storage,
-    Timing, Transport, TransportError,
+    Bootstrap, Leadership, Member, MemberChange, RaftConfig, RaftHandle, Retention, Role, RpcKind,
+    Storage, Timing, Transport, TransportError,
 };
 use crate::state::{Intent, RowTable};
 
@@ -306,7 +306,7 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
         let unknown = (1..=4).find(|id| members.iter().all(|member| member.id != *id));
         if let Some(id) = unknown {
             // As when it joins.
-            if leader.take_in(id, member(id)).await.is_err() {
+            if leader.change_members(MemberChange::TakeIn(id, member(id))).await.is_err() {
                 return false;
             }
             continue;
@@ -328,7 +328,7 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
         let seats: Vec<Seat> = members.iter().map(seat).collect();
         match next(&seats, leader.is_changing(), to) {
             Step::Change(voters) => {
-                if leader.set_voters(voters).await.is_err() {
+                if leader.change_members(MemberChange::Voters(voters)).await.is_err() {
                     return false;
                 }
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::model::Timestamp;
-use crate::raft::{Leadership, MemberStatus, Role};
+use crate::raft::{Leadership, MemberChange, MemberStatus, Role};
 use crate::server::{Server, ServerError};
 
 /// How long another server may take to lead.
@@ -96,7 +96,8 @@ impl Server {
             );
             return Err(ServerError::Conflict(text));
         }
-        let removed = self.raft().remove(BTreeSet::from([server.id])).await;
+        let removed =
+            self.raft().change_members(MemberChange::Remove(BTreeSet::from([server.id]))).await;
         removed.map_err(|error| ServerError::Conflict(error.to_string()))
     }
 

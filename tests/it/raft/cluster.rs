@@ -1,7 +1,7 @@
 //! Three servers.
 
 use super::*;
-use stead::raft::{ProposeError, Role};
+use stead::raft::{MemberChange, ProposeError, Role};
 
 struct Three {
     dir: tempfile::TempDir,
@@ -22,11 +22,11 @@ impl Three {
         let mut servers = BTreeMap::from([(first.id(), first.clone())]);
         for name in ["b", "c"] {
             let other = net.start(name, dir.path(), Bootstrap::Wait).await;
-            first.add_learner(other.id(), member(name)).await.unwrap();
+            first.change_members(MemberChange::TakeIn(other.id(), member(name))).await.unwrap();
             voters.insert(other.id());
             servers.insert(other.id(), other);
         }
-        first.set_voters(voters).await.unwrap();
+        first.change_members(MemberChange::Voters(voters)).await.unwrap();
         Self { dir, net, servers }
     }
 
@@ -209,7 +209,11 @@ async fn a_leader_that_is_cut_off_gives_up_telling_its_new_address() {
     let leader = three.leader().await;
     put(&leader, "k", 1).await;
     three.net.cut.lock().unwrap().extend(three.servers.keys());
-    let told = tokio::time::timeout(LONG, leader.set_member(leader.id(), member("moved"))).await;
+    let told = tokio::time::timeout(
+        LONG,
+        leader.change_members(MemberChange::Update(leader.id(), member("moved"))),
+    )
+    .await;
     assert!(matches!(told, Ok(Err(_))), "{told:?}");
     three.stop().await;
 }
