@@ -21,7 +21,7 @@ use crate::checks::Trust;
 use crate::driver::Drivers;
 use crate::image::Store;
 use crate::model::node::NodeEvent;
-use crate::model::{AllocId, Index, Nanos, Node, Timestamp};
+use crate::model::{AllocId, Index, Nanos, Node, Steady, Timestamp};
 use crate::sys::report::Kind;
 use crate::sys::{clock, ids};
 
@@ -145,12 +145,12 @@ pub fn now() -> Timestamp {
 }
 
 /// The time for waits: they last as long as was asked, also when the clock is set meanwhile.
-pub fn steady() -> Timestamp {
-    Timestamp(clock::steady_nanos())
+pub fn steady() -> Steady {
+    Steady(clock::steady_nanos())
 }
 
 /// Has `wake` be no later than `time`.
-pub fn sooner(wake: &mut Option<Timestamp>, time: Timestamp) {
+pub fn sooner<T: Copy + Ord>(wake: &mut Option<T>, time: T) {
     *wake = Some(wake.map_or(time, |earlier| earlier.min(time)));
 }
 
@@ -160,13 +160,13 @@ pub async fn until(time: Option<Timestamp>) {
 }
 
 /// The [`steady`] time at which the clock shows `time`, unless it is set.
-pub fn to_steady(time: Timestamp) -> Timestamp {
+pub fn to_steady(time: Timestamp) -> Steady {
     let wait = time.since(now());
     steady().plus(wait)
 }
 
 /// Completes at a [`steady`] time; never when there is none.
-pub async fn until_steady(time: Option<Timestamp>) {
+pub async fn until_steady(time: Option<Steady>) {
     match time {
         Some(time) => tokio::time::sleep(time.since(steady()).to_std()).await,
         None => std::future::pending().await,

@@ -63,7 +63,7 @@ pub use service::{
 };
 pub use snapshot::{Manifest, SealedKeyring, StoredRow};
 pub use task::Task;
-pub use time::{Nanos, Timestamp};
+pub use time::{Nanos, Steady, Timestamp};
 pub use variable::{Items, Sealed, SealedVariable, Variable, VariableLock, VariableMetadata};
 
 /// The position of a change in the replicated log; every row remembers the one that created and last changed it.

@@ -76,6 +76,25 @@ impl Timestamp {
     }
 }
 
+/// A point on a clock that nobody sets, for waits that last as long as was asked. It shows the same as the wall clock when a
+/// process begins, so the next process can go on from one that was written down.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Steady(pub i64);
+
+impl Steady {
+    /// This time and `duration`; the far future where it would not fit.
+    #[must_use]
+    pub fn plus(self, duration: Nanos) -> Self {
+        Self(self.0.saturating_add(duration.0))
+    }
+
+    /// How long after `earlier` this is; negative when it is before.
+    pub fn since(self, earlier: Self) -> Nanos {
+        Nanos(self.0.saturating_sub(earlier.0))
+    }
+}
+
 /// For `#[serde(with = "time::rfc3339")]`: the field is text, as Go's `time.Time`.
 pub mod rfc3339 {
     use super::{Deserialize as _, Deserializer, Serializer, Timestamp};

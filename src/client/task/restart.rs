@@ -15,7 +15,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::policy::RestartPolicy;
-use crate::model::{Nanos, Timestamp};
+use crate::model::{Nanos, Steady};
 
 /// How a run of a task ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ const DELAYED: &str = "Exceeded allowed attempts, applying a delay";
 #[serde(default)]
 pub struct Tracker {
     count: i64,
-    window_start: Timestamp,
+    window_start: Steady,
 }
 
 impl Tracker {
@@ -84,7 +84,7 @@ impl Tracker {
         policy: &RestartPolicy,
         on_success: OnSuccess,
         ending: Ending,
-        now: Timestamp,
+        now: Steady,
         jitter: u64,
     ) -> Verdict {
         match ending {
@@ -104,7 +104,7 @@ impl Tracker {
                 Verdict::Fail(NO_RESTARTS.to_owned())
             };
         }
-        if self.window_start.is_never() || now > self.window_start.plus(policy.interval) {
+        if self.window_start == Steady::default() || now > self.window_start.plus(policy.interval) {
             self.count = 0;
             self.window_start = now;
         }
@@ -155,8 +155,8 @@ mod tests {
         }
     }
 
-    fn at(secs: i64) -> Timestamp {
-        Timestamp(secs * 1_000_000_000)
+    fn at(secs: i64) -> Steady {
+        Steady(secs * 1_000_000_000)
     }
 
     fn restarts(verdict: &Verdict) -> bool {

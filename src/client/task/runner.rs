@@ -30,7 +30,7 @@ use crate::client::workload::runner::Workload;
 use crate::driver::TaskHandle;
 use crate::image::Image;
 use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, JobType, Timestamp};
+use crate::model::{Allocation, JobType, Steady, Timestamp};
 use crate::sys::report;
 use crate::sys::tasks::{Stop, Tasks};
 
@@ -66,7 +66,7 @@ struct Runner {
     image: Option<Image>,
     /// The way back into the own mailbox, for what is told while work goes on.
     mailbox: mpsc::WeakSender<Order>,
-    wake: Option<Timestamp>,
+    wake: Option<Steady>,
     /// Whether it is being killed until it has ended.
     is_forced: bool,
     /// When its process ended, which may be while no agent was there.
@@ -145,7 +145,7 @@ impl Runner {
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(found)) => {
                 work.push(Box::pin(taken_over(found.clone())));
-                let asked = Some(row.asked_at).filter(|at| !at.is_never());
+                let asked = Some(row.asked_at).filter(|at| !at.is_never()).map(site::to_steady);
                 (Lifecycle::taken_over(terms, tracker, row.purpose, asked), Some(found))
             }
             (TaskPhase::Pending | TaskPhase::Running, None) => {

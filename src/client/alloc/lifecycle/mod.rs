@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use crate::client::task::event::Happening;
 use crate::client::task::lifecycle::Delay;
 use crate::model::task::Task;
-use crate::model::{Nanos, TaskGroup, Timestamp};
+use crate::model::{Nanos, Steady, TaskGroup};
 
 /// When a task runs in the life of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,7 +159,7 @@ pub enum Action {
     /// See to it that nobody is told of its services any more; answered by `Left`.
     Leave,
     /// Send `Tick` at this time.
-    WakeAt(Timestamp),
+    WakeAt(Steady),
     /// No task runs or will run: undo what they shared.
     Finish,
 }
@@ -175,7 +175,7 @@ enum Stage {
         linger: Nanos,
     },
     Lingering {
-        until: Timestamp,
+        until: Steady,
     },
     Stopping {
         delay: Delay,
@@ -276,7 +276,7 @@ impl Lifecycle {
     }
 
     /// What follows from `event`.
-    pub fn step(&mut self, event: Event, now: Timestamp) -> Vec<Action> {
+    pub fn step(&mut self, event: Event, now: Steady) -> Vec<Action> {
         let mut actions = Vec::new();
         match event {
             Event::Ready => {
@@ -321,7 +321,7 @@ impl Lifecycle {
         }
     }
 
-    fn stop(&mut self, delay: Delay, now: Timestamp, actions: &mut Vec<Action>) {
+    fn stop(&mut self, delay: Delay, now: Steady, actions: &mut Vec<Action>) {
         match self.stage {
             Stage::SettingUp | Stage::Running | Stage::StartingOver => {
                 self.leave(delay, self.shutdown_delay, now, actions);
@@ -347,7 +347,7 @@ impl Lifecycle {
     }
 
     /// Begins the end.
-    fn leave(&mut self, delay: Delay, linger: Nanos, now: Timestamp, actions: &mut Vec<Action>) {
+    fn leave(&mut self, delay: Delay, linger: Nanos, now: Steady, actions: &mut Vec<Action>) {
         if self.listed {
             self.stage = Stage::Leaving { delay, linger };
             actions.push(Action::Leave);
@@ -356,7 +356,7 @@ impl Lifecycle {
         }
     }
 
-    fn linger(&mut self, delay: Delay, linger: Nanos, now: Timestamp, actions: &mut Vec<Action>) {
+    fn linger(&mut self, delay: Delay, linger: Nanos, now: Steady, actions: &mut Vec<Action>) {
         let live = self.tasks.values().any(|entry| entry.has_begun() && !entry.is_dead());
         if delay == Delay::Observe && linger.0 > 0 && live {
             let until = now.plus(linger);
@@ -386,7 +386,7 @@ impl Lifecycle {
         }
     }
 
-    fn tick(&mut self, now: Timestamp, actions: &mut Vec<Action>) {
+    fn tick(&mut self, now: Steady, actions: &mut Vec<Action>) {
         if let Stage::Lingering { until } = self.stage {
             if now >= until {
                 self.stage = Stage::Stopping { delay: Delay::Observe };
@@ -404,7 +404,7 @@ impl Lifecycle {
     }
 
     /// Looks at how everything is and does what is due.
-    fn settle(&mut self, now: Timestamp, actions: &mut Vec<Action>) {
+    fn settle(&mut self, now: Steady, actions: &mut Vec<Action>) {
         if self.stage == Stage::StartingOver {
             let back = |entry: &Entry| {
                 entry.report.rounds >= self.rounds && entry.report.stand == Stand::Waiting
@@ -433,7 +433,7 @@ impl Lifecycle {
         }
     }
 
-    fn look_for_an_end(&mut self, now: Timestamp, actions: &mut Vec<Action>) {
+    fn look_for_an_end(&mut self, now: Steady, actions: &mut Vec<Action>) {
         let Some(cause) = self.end() else { return };
         let live: Vec<String> = self.live().map(str::to_owned).collect();
         actions

@@ -4,7 +4,7 @@ use super::*;
 use crate::model::task;
 
 const WAITING: Report = Report { stand: Stand::Waiting, rounds: 0 };
-const NOW: Timestamp = Timestamp(1);
+const NOW: Steady = Steady(1);
 
 fn task(name: &str, hook: &str, sidecar: bool) -> Task {
     let lifecycle = (!hook.is_empty()).then(|| task::Lifecycle { hook: hook.to_owned(), sidecar });
@@ -136,10 +136,10 @@ fn the_groups_shutdown_delay_comes_before_the_first_kill() {
     let mut life = Lifecycle::new([(&a, WAITING)], Some(Nanos(10)));
     life.step(Event::Ready, NOW);
     report(&mut life, "a", Stand::Running);
-    let actions = life.step(Event::Stop(Delay::Observe), Timestamp(5));
+    let actions = life.step(Event::Stop(Delay::Observe), Steady(5));
     assert_eq!(told(&actions), ["a: Waiting for shutdown delay", "wake"]);
-    assert_eq!(told(&life.step(Event::Tick, Timestamp(9))), ["wake"]);
-    assert_eq!(told(&life.step(Event::Tick, Timestamp(15))), ["kill a"]);
+    assert_eq!(told(&life.step(Event::Tick, Steady(9))), ["wake"]);
+    assert_eq!(told(&life.step(Event::Tick, Steady(15))), ["kill a"]);
 }
 
 #[test]
@@ -149,11 +149,11 @@ fn the_shutdown_delay_begins_when_nobody_is_sent_there_any_more() {
     life.step(Event::Ready, NOW);
     report(&mut life, "a", Stand::Running);
     life.step(Event::Listed, NOW);
-    assert_eq!(told(&life.step(Event::Stop(Delay::Observe), Timestamp(5))), ["leave"]);
-    assert!(told(&life.step(Event::Tick, Timestamp(50))).is_empty());
-    let left = life.step(Event::Left, Timestamp(60));
+    assert_eq!(told(&life.step(Event::Stop(Delay::Observe), Steady(5))), ["leave"]);
+    assert!(told(&life.step(Event::Tick, Steady(50))).is_empty());
+    let left = life.step(Event::Left, Steady(60));
     assert_eq!(told(&left), ["a: Waiting for shutdown delay", "wake"]);
-    assert_eq!(told(&life.step(Event::Tick, Timestamp(70))), ["kill a"]);
+    assert_eq!(told(&life.step(Event::Tick, Steady(70))), ["kill a"]);
 }
 
 #[test]

@@ -34,7 +34,7 @@ use crate::client::task::prepare::Attached;
 use crate::client::task::restart::Ending;
 use crate::client::task::runner as task_runner;
 use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, TaskState, Timestamp};
+use crate::model::{Allocation, Steady, TaskState, Timestamp};
 use crate::sys::report;
 use crate::sys::tasks::{Stop, Tasks};
 
@@ -63,7 +63,7 @@ struct Runner {
     services: Services,
     changed: Arc<Notify>,
     tasks_changed: Arc<Notify>,
-    wake: Option<Timestamp>,
+    wake: Option<Steady>,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     told: Option<Allocation>,
     /// Whether what the tasks share is being made.

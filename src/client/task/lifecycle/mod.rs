@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::event::{Exit, Happening};
 use super::restart::{Ending, OnSuccess, Tracker, Verdict};
 use crate::model::policy::RestartPolicy;
-use crate::model::{Nanos, Timestamp, allocation::TaskPhase};
+use crate::model::{Nanos, Steady, allocation::TaskPhase};
 
 /// What the job says about the end of the task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub struct Terms {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moment {
     /// Of a clock that nobody sets.
-    pub time: Timestamp,
+    pub time: Steady,
     /// Fresh for each step.
     pub random: u64,
 }
@@ -55,9 +55,9 @@ enum State {
     Preparing,
     Starting,
     Running,
-    Lingering { until: Timestamp },
-    Stopping { force_at: Timestamp },
-    Backoff { until: Timestamp },
+    Lingering { until: Steady },
+    Stopping { force_at: Steady },
+    Backoff { until: Steady },
     Dead { failed: bool },
 }
 
@@ -156,7 +156,7 @@ pub enum Action {
     /// It was started again: count it.
     CountRestart,
     /// Send `Tick` at this time. A later one replaces it.
-    WakeAt(Timestamp),
+    WakeAt(Steady),
 }
 
 /// A task's life: state, what is wanted, and its restarts.
@@ -168,7 +168,7 @@ pub struct Lifecycle {
     tracker: Tracker,
     rounds: u64,
     /// When an earlier agent sent the kill signal. Many programs give up at once when they get a second one.
-    asked: Option<Timestamp>,
+    asked: Option<Steady>,
 }
 
 /// How often a process that survives SIGKILL (it hangs in the kernel) is sent another.
@@ -191,7 +191,7 @@ impl Lifecycle {
         terms: Terms,
         tracker: Tracker,
         purpose: Purpose,
-        asked: Option<Timestamp>,
+        asked: Option<Steady>,
     ) -> Self {
         let purpose = if purpose == Purpose::ForGood { Purpose::Inherited } else { purpose };
         Self { purpose, asked, ..Self::at(State::Running, terms, tracker) }

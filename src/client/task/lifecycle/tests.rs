@@ -18,7 +18,7 @@ fn terms(attempts: i64) -> Terms {
 }
 
 fn at(secs: i64) -> Moment {
-    Moment { time: Timestamp(secs * 1_000_000_000), random: 0 }
+    Moment { time: Steady(secs * 1_000_000_000), random: 0 }
 }
 
 fn started(terms: Terms) -> Lifecycle {
