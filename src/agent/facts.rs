@@ -203,9 +203,6 @@ impl Facts for AgentFacts {
     }
 
     fn peers(&self) -> Vec<String> {
-        if let (None, Some(client)) = (&self.raft, &self.config.client) {
-            return client.servers.clone();
-        }
         self.servers()
             .into_iter()
             .filter(|m| m.role == Role::Voter)

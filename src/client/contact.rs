@@ -59,10 +59,10 @@ impl Contact {
         }
     }
 
-    /// Whether servers still bear the silence since their last answer.
-    pub fn is_leased(&self) -> bool {
+    /// How much longer servers bear the silence since their last answer.
+    pub fn lease_left(&self) -> Duration {
         let Heard { at, ttl, .. } = *self.last();
-        at.elapsed() < ttl
+        ttl.saturating_sub(at.elapsed())
     }
 
     /// From now on the next agent knows when the last answer was.

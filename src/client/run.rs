@@ -29,9 +29,6 @@ use crate::sys::tasks::{Stop, Tasks};
 /// By how many seconds a clock is set that nobody would call right before: what NTP corrects in passing is less.
 const SET: i64 = 30;
 
-/// Between heartbeats that fail, until the last answer is out of date.
-const WHILE_LEASED: Duration = Duration::from_millis(500);
-
 /// A disk with less than so many bytes free is as good as full.
 const ROOM: u64 = 64 << 20;
 
@@ -201,14 +198,13 @@ pub(super) async fn register(
                 (is_new, known) = (true, false);
                 continue;
             }
-            // No long pause while the lease can still be kept: tasks may end with it.
-            Err(_) if failures > 2 && site.contact.is_leased() => WHILE_LEASED,
             Err(error) => {
-                if failures > 3 {
+                let lease = site.contact.lease_left();
+                if failures > 3 && lease.is_zero() {
                     tracing::warn!(error = %report::chain(&error), "servers not reached");
                 }
                 failures += 1;
-                upstream::retry_after(failures)
+                upstream::beat_again_after(failures, lease)
             }
         };
         tokio::select! {

@@ -61,6 +61,13 @@ pub(super) fn retry_after(failures: usize) -> Duration {
     RETRY.get(failures.saturating_sub(1)).or(RETRY.last()).copied().unwrap_or_default()
 }
 
+/// The same for heartbeats, with so much left of the lease. No long pause while it can still be kept: tasks may end with it.
+pub(super) fn beat_again_after(failures: usize, lease: Duration) -> Duration {
+    const WHILE_LEASED: Duration = Duration::from_millis(500);
+    let pause = retry_after(failures);
+    if lease.is_zero() { pause } else { pause.min(WHILE_LEASED) }
+}
+
 /// Something of the cluster that tasks read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Question {
@@ -155,4 +162,16 @@ pub struct UpstreamError {
     pub kind: Kind,
     /// For people.
     pub reason: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_pause_for_long_only_once_the_lease_is_lost() {
+        let millis =
+            |failures, lease| beat_again_after(failures, Duration::from_secs(lease)).as_millis();
+        assert_eq!([millis(1, 3), millis(9, 3), millis(1, 0), millis(9, 0)], [5, 500, 5, 5000]);
+    }
 }

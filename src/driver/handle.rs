@@ -310,9 +310,17 @@ async fn found(program: &Program, stored: StoredHandle, running: Option<Running>
 
 /// Tries until descriptors can be had. Want of them tells nothing of a task, and must not be taken for its end.
 async fn with_descriptors<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let mut is_told = false;
     loop {
         match attempt() {
-            Err(error) if lacks_descriptors(&error) => {}
+            Err(error) if lacks_descriptors(&error) => {
+                if !std::mem::replace(&mut is_told, true) {
+                    tracing::warn!(
+                        %error,
+                        "a task is not looked after until the agent may open files: raise `LimitNOFILE` of its unit and restart it"
+                    );
+                }
+            }
             done => return done,
         }
         tokio::time::sleep(AGAIN).await;

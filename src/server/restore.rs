@@ -5,7 +5,6 @@
 //!          └ nothing was touched yet                              they begin again ◀── the last one: it takes effect
 //! ```
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -24,8 +23,8 @@ const BEGIN_AGAIN: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Restorable {
     index: Index,
-    /// Its root keys, sealed so that this cluster can open them, and its tokens and nodes with their secrets, by table and key.
-    opened: BTreeMap<(String, String), StoredRow>,
+    /// Its root keys, sealed so that this cluster can open them, and its tokens and nodes with their secrets. Sorted by [`place`].
+    opened: Vec<StoredRow>,
 }
 
 /// The leader's loops rest from when `begun` is told until the other end of `over` is dropped.
@@ -81,7 +80,7 @@ impl Server {
                 opened.push(stored(Table::Nodes, node.id.as_str(), &node)?);
             }
         }
-        let opened = opened.into_iter().map(|row| ((row.0.clone(), row.1.clone()), row)).collect();
+        opened.sort_unstable_by(|a, b| place(a).cmp(&place(b)));
         let is_own = self.state().cluster_id() == Some(manifest.cluster_id.as_str());
         let unseen = if is_own { 0 } else { written_since(manifest.created, super::now()) };
         Ok(Restorable { index: manifest.index + unseen, opened })
@@ -123,7 +122,8 @@ impl Server {
         while let Some(some) = rows.recv().await {
             number += 1;
             let own = |row: StoredRow| {
-                snapshot.opened.get(&(row.0.clone(), row.1.clone())).cloned().unwrap_or(row)
+                let found = snapshot.opened.binary_search_by_key(&place(&row), place);
+                found.map_or(row, |at| snapshot.opened[at].clone())
             };
             let rows = some?.into_iter().map(own).collect();
             let part = Part { id: id.to_owned(), number, rows };
@@ -140,6 +140,11 @@ fn written_since(created: Timestamp, now: Timestamp) -> Index {
     const A_SECOND: u64 = 1000;
     let seconds = u64::try_from(now.since(created).0 / 1_000_000_000).unwrap_or_default();
     (seconds + 1).saturating_mul(A_SECOND)
+}
+
+/// The table and the key of a row.
+fn place(row: &StoredRow) -> (&str, &str) {
+    (&row.0, &row.1)
 }
 
 fn stored(table: Table, key: &str, value: &impl Serialize) -> Result<StoredRow, ServerError> {
