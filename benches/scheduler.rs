@@ -9,6 +9,7 @@
 #[path = "common/table.rs"]
 mod table;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,8 +40,8 @@ impl Lookup for World {
         self.nodes.get(id).cloned()
     }
 
-    fn usage(&self, id: &NodeId) -> Arc<NodeUse> {
-        self.usage.get(id).cloned().unwrap_or_default()
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse> {
+        self.usage.get(id).map(|usage| Cow::Borrowed(&**usage)).unwrap_or_default()
     }
 
     fn alloc(&self, _: &AllocId) -> Option<Arc<Allocation>> {

@@ -212,7 +212,7 @@ async fn live(config: Config, end_tasks: bool) -> anyhow::Result<()> {
     let is_kept = !config.ephemeral;
     let begun = async {
         tokio::select! {
-            built = build::build(config, &stop) => built.map(Some),
+            built = Box::pin(build::build(config, &stop)) => built.map(Some),
             _ = terminate.recv() => Ok(None),
             _ = interrupt.recv() => Ok(None),
         }

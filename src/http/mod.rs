@@ -79,6 +79,8 @@ pub use serve::{Listener, serve};
 pub use standing::Lasting;
 pub use task_api::serve_tasks;
 
+use std::sync::Arc;
+
 pub use axum::Router;
 pub use axum::body::Body;
 use axum::body::{Bytes, HttpBody as _};
@@ -102,7 +104,8 @@ pub fn router(cx: Context) -> Router {
     Router::new()
         .fallback(handle)
         .layer(tower_http::compression::CompressionLayer::new().compress_when(serve::WholeAnswers))
-        .with_state((cx, Bodies::default()))
+        // It is cloned several times for each request.
+        .with_state(Arc::new((cx, Bodies::default())))
 }
 
 /// Answers a request that another agent passed on.
@@ -112,7 +115,8 @@ pub async fn answer(routes: &Router, mut request: Request<Body>, station: Statio
     response
 }
 
-async fn handle(State((cx, bodies)): State<(Context, Bodies)>, request: Request<Body>) -> Response {
+async fn handle(State(shared): State<Arc<(Context, Bodies)>>, request: Request<Body>) -> Response {
+    let (cx, bodies) = &*shared;
     let path = request.uri().path().to_owned();
     if let Some(response) = preflight::answer(&request, &path) {
         return response;
@@ -134,14 +138,14 @@ async fn handle(State((cx, bodies)): State<(Context, Bodies)>, request: Request<
     response
 }
 
-async fn route((cx, bodies): (Context, Bodies), request: Request<Body>, path: &str) -> Answer {
+async fn route((cx, bodies): (&Context, &Bodies), request: Request<Body>, path: &str) -> Answer {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let method = request.method().clone();
     if let Some(name) = path.strip_prefix("/.well-known/") {
-        let (request, _room) = whole((&cx, &bodies), request).await?;
-        return match onward::elsewhere(&cx, &request, &Subject::StaleState).await? {
+        let (request, _room) = whole((cx, bodies), request).await?;
+        return match onward::elsewhere(cx, &request, &Subject::StaleState).await? {
             Some(response) => Ok(response),
-            None => well_known::route(&cx, &method, name, &query).await,
+            None => well_known::route(cx, &method, name, &query).await,
         };
     }
     if path.starts_with("/ui") {
@@ -159,50 +163,46 @@ async fn route((cx, bodies): (Context, Bodies), request: Request<Body>, path: &s
     if is_long && matches!(method, Method::PUT | Method::POST) {
         // As large as images or the state are, so it is not read here: it goes on as it comes.
         let subject = Subject::of(&method, path, &query, &Bytes::new());
-        let whom = onward::whom(&cx, &request, &subject);
+        let whom = onward::whom(cx, &request, &subject);
         let (parts, body) = request.into_parts();
         if !matches!(whom, Some(Whom::Servers)) {
             let head = Request::from_parts(parts.clone(), ());
-            admission::admit(&cx, &head, &Bytes::new()).await?;
+            admission::admit(cx, &head, &Bytes::new()).await?;
         }
         let request = Request::from_parts(parts, body);
         return match whom {
-            Some(whom) => onward::ask(&cx, whom, request).await.map_err(HttpError::unanswered),
-            None if path == "operator/snapshot" => snapshot::restore(&cx, request).await,
-            None => images::load(&cx, request, &query).await,
+            Some(whom) => onward::ask(cx, whom, request).await.map_err(HttpError::unanswered),
+            None if path == "operator/snapshot" => snapshot::restore(cx, request).await,
+            None => images::load(cx, request, &query).await,
         };
     }
-    let (request, _room) = whole((&cx, &bodies), request).await?;
-    if let Some(answer) = admission::tell(&cx, &request).await {
+    let (request, _room) = whole((cx, bodies), request).await?;
+    if let Some(answer) = admission::tell(cx, &request).await {
         return answer;
     }
     let subject = Subject::of(&method, path, &query, request.body());
-    if let Some(response) = onward::elsewhere(&cx, &request, &subject).await? {
+    if let Some(response) = onward::elsewhere(cx, &request, &subject).await? {
         // A server that passed it on to an agent without one guards it there.
         let is_guarded = cx.server.is_none();
-        return if is_guarded {
-            Ok(response)
-        } else {
-            guarded(&cx, &request, path, response).await
-        };
+        return if is_guarded { Ok(response) } else { guarded(cx, &request, path, response).await };
     }
-    let query = admission::admit(&cx, &request, request.body()).await?;
+    let query = admission::admit(cx, &request, request.body()).await?;
     if let Some(id) = path.strip_prefix("client/allocation/").and_then(|p| p.strip_suffix("/exec"))
     {
-        return exec::run(&cx, request, id, &query).await;
+        return exec::run(cx, request, id, &query).await;
     }
     if path == "operator/snapshot" && method == Method::GET {
-        return snapshot::save(&cx, &query, request.headers()).await;
+        return snapshot::save(cx, &query, request.headers()).await;
     }
     let sent = request.body();
     let mut response = match path.strip_prefix("client/") {
-        Some(path) => client::route(&cx, &method, path, &query, sent).await,
-        None => servers_route(&cx, &method, path, &query, sent).await,
+        Some(path) => client::route(cx, &method, path, &query, sent).await,
+        None => servers_route(cx, &method, path, &query, sent).await,
     }?;
     if matches!(subject, Subject::StaleState | Subject::Servers) {
         answer::stale(response.headers_mut(), cx.facts.contact());
     }
-    guarded(&cx, &request, path, response).await
+    guarded(cx, &request, path, response).await
 }
 
 /// A log or file that is followed ends with the right to read it. Looked at by the server that knows the token.

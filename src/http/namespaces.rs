@@ -43,7 +43,8 @@ struct Capabilities {
 /// What a job uses and its namespace forbids, for people.
 pub(super) fn forbidden(state: &State, job: &Job) -> Vec<String> {
     let row = state.row(TABLES.0, &job.namespace);
-    let limits = row.and_then(|row| Capabilities::deserialize(&row.value["Capabilities"]).ok());
+    let limits: Option<Capabilities> =
+        row.and_then(|row| Option::deserialize(&row.value["Capabilities"]).ok()?);
     let Some(limits) = limits else { return Vec::new() };
     let mut forbidden = BTreeSet::new();
     for group in &job.task_groups {

@@ -5,13 +5,15 @@
 //! their length is time. Left out are only fields of the structs in [`SPARSE`]: a field that is missing is read as that of the
 //! struct's default, and theirs are nothing, too. Values in maps and lists always stay.
 
-use std::fmt::Write as _;
+use std::sync::LazyLock;
 
 use serde::ser::{
     Error as _, Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant,
     SerializeTuple, SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
 use serde_json::Error;
+
+use super::hash::HashSet;
 
 /// Structs of which a field that is nothing is the same as one that is missing. Sorted.
 const SPARSE: [&str; 90] = [
@@ -107,9 +109,12 @@ const SPARSE: [&str; 90] = [
     "WorkloadIdentity",
 ];
 
+static IS_SPARSE: LazyLock<HashSet<&str>> = LazyLock::new(|| SPARSE.into_iter().collect());
+
 /// A value as short JSON.
 pub fn text<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
-    let mut writer = Writer { out: String::with_capacity(1024) };
+    // Less than 1 KiB: for more, glibc's malloc first merges all its small free blocks.
+    let mut writer = Writer { out: String::with_capacity(960), name: None };
     match value.serialize(&mut writer) {
         Ok(_) => Ok(writer.out),
         // Such as JSON within, which only `serde_json` may take as it is.
@@ -119,19 +124,39 @@ pub fn text<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
 
 struct Writer {
     out: String,
+    /// What opens a field that may be left out, and its name: written only once its value turns out to be something.
+    name: Option<(&'static str, &'static str)>,
 }
 
 /// Whether what was written is nothing.
 type Outcome = Result<bool, Error>;
 
 impl Writer {
-    fn shown(&mut self, value: impl std::fmt::Display, is_nothing: bool) -> Outcome {
-        write!(self.out, "{value}").map_err(Error::custom)?;
-        Ok(is_nothing)
+    /// Writes the name that waits for its value.
+    fn begin(&mut self) {
+        if let Some((open, name)) = self.name.take() {
+            self.out.push_str(open);
+            self.out.push_str(name);
+            self.out.push_str("\":");
+        }
+    }
+
+    fn something(&mut self, text: &str) -> bool {
+        self.begin();
+        self.out.push_str(text);
+        false
+    }
+
+    fn nothing(&mut self, text: &str) -> bool {
+        if self.name.take().is_none() {
+            self.out.push_str(text);
+        }
+        true
     }
 
     fn quoted(&mut self, text: &str) {
-        if text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
+        self.begin();
+        if is_plain(text) {
             self.out.push('"');
             self.out.push_str(text);
             self.out.push('"');
@@ -142,22 +167,36 @@ impl Writer {
     }
 
     fn variant(&mut self, name: &str, open: &str) {
-        self.out.push('{');
+        self.something("{");
         self.quoted(name);
         self.out.push(':');
         self.out.push_str(open);
     }
 
     fn parts(&mut self, open: &str, close: &'static str, sparse: Sparse) -> Parts<'_> {
-        self.out.push_str(open);
+        self.something(open);
         Parts { writer: self, close, sparse, is_empty: true }
     }
+}
+
+/// Whether nothing in it has to be escaped (RFC 8259, section 7).
+#[expect(
+    clippy::needless_bitwise_bool,
+    reason = "without branches a chunk is looked at in one step"
+)]
+fn is_plain(text: &str) -> bool {
+    let plain = |all: bool, byte: &u8| all & (*byte >= b' ') & (*byte != b'"') & (*byte != b'\\');
+    let (chunks, rest) = text.as_bytes().as_chunks::<16>();
+    chunks.iter().all(|chunk| chunk.iter().fold(true, plain)) && rest.iter().fold(true, plain)
 }
 
 macro_rules! numbers {
     ($($method:ident: $kind:ty),* $(,)?) => {
         $(fn $method(self, value: $kind) -> Outcome {
-            self.shown(value, value == 0)
+            Ok(match value {
+                0 => self.nothing("0"),
+                _ => self.something(itoa::Buffer::new().format(value)),
+            })
         })*
     };
 }
@@ -179,8 +218,7 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn serialize_bool(self, value: bool) -> Outcome {
-        self.out.push_str(if value { "true" } else { "false" });
-        Ok(!value)
+        Ok(if value { self.something("true") } else { self.nothing("false") })
     }
 
     fn serialize_f32(self, value: f32) -> Outcome {
@@ -188,7 +226,7 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn serialize_f64(self, value: f64) -> Outcome {
-        self.out.push_str(&serde_json::to_string(&value)?);
+        self.something(&serde_json::to_string(&value)?);
         Ok(value.to_bits() == 0)
     }
 
@@ -197,8 +235,11 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn serialize_str(self, value: &str) -> Outcome {
+        if value.is_empty() {
+            return Ok(self.nothing("\"\""));
+        }
         self.quoted(value);
-        Ok(value.is_empty())
+        Ok(false)
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Outcome {
@@ -211,12 +252,12 @@ impl<'w> Serializer for &'w mut Writer {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Outcome {
         // An empty text is another thing than none.
+        self.begin();
         value.serialize(self).map(|_| false)
     }
 
     fn serialize_unit(self) -> Outcome {
-        self.out.push_str("null");
-        Ok(true)
+        Ok(self.nothing("null"))
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Outcome {
@@ -280,7 +321,7 @@ impl<'w> Serializer for &'w mut Writer {
         if name.starts_with('$') {
             return Err(Error::custom("only its own library knows how it is written"));
         }
-        let is_sparse = SPARSE.binary_search(&name).is_ok();
+        let is_sparse = IS_SPARSE.contains(name);
         Ok(self.parts("{", "}", if is_sparse { Sparse::Yes } else { Sparse::No }))
     }
 
@@ -319,18 +360,30 @@ impl Parts<'_> {
         value.serialize(&mut *self.writer).map(drop)
     }
 
-    fn field<T: Serialize + ?Sized>(&mut self, key: &str, value: &T) -> Result<(), Error> {
-        let before = self.writer.out.len();
-        self.writer.out.push_str(if self.is_empty { "\"" } else { ",\"" });
-        self.writer.out.push_str(key);
-        self.writer.out.push_str("\":");
+    fn field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Result<(), Error> {
+        let before = self.open_field(key);
         let is_nothing = value.serialize(&mut *self.writer)?;
+        self.close_field(before, is_nothing);
+        Ok(())
+    }
+
+    /// Returns where it begins. Apart from [`Parts::field`], which is compiled for each type.
+    fn open_field(&mut self, key: &'static str) -> usize {
+        let before = self.writer.out.len();
+        self.writer.name = Some((if self.is_empty { "\"" } else { ",\"" }, key));
+        if self.sparse == Sparse::No {
+            self.writer.begin();
+        }
+        before
+    }
+
+    fn close_field(&mut self, before: usize, is_nothing: bool) {
         if is_nothing && self.sparse == Sparse::Yes {
+            // That a list or an object is empty shows at its end.
             self.writer.out.truncate(before);
         } else {
             self.is_empty = false;
         }
-        Ok(())
     }
 
     /// Returns whether all of it is nothing.
@@ -568,6 +621,15 @@ mod tests {
         One(Option<i64>),
         Two(bool, f64),
         Named { text: String, list: Vec<u8>, map: BTreeMap<i32, Option<char>>, job: Box<Job> },
+    }
+
+    #[test]
+    fn what_needs_escaping_is_found_anywhere_in_a_long_text() {
+        for (at, odd) in (0..40).flat_map(|at| ['"', '\\', '\u{1f}', 'ü'].map(|odd| (at, odd))) {
+            let mut long = "x".repeat(39);
+            long.insert(at, odd);
+            assert_eq!(text(&long).unwrap(), serde_json::to_string(&long).unwrap());
+        }
     }
 
     #[test]

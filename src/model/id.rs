@@ -1,8 +1,9 @@
 //! ◆ Identities. Each noun has its own type, so one cannot be passed for another.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -96,7 +97,7 @@ id!(
 );
 
 /// What identifies a job: its namespace and its ID, which people choose.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JobKey {
     /// The namespace.
     pub namespace: Arc<str>,
@@ -106,8 +107,29 @@ pub struct JobKey {
 
 impl JobKey {
     /// The key of job `id` in `namespace`.
-    pub fn new(namespace: impl Into<Arc<str>>, id: impl Into<Arc<str>>) -> Self {
-        Self { namespace: namespace.into(), id: id.into() }
+    pub fn new(namespace: impl AsRef<str>, id: impl Into<Arc<str>>) -> Self {
+        // Most keys have this one. Shared, it is neither allocated nor fetched to be compared.
+        static DEFAULT: LazyLock<Arc<str>> = LazyLock::new(|| "default".into());
+        let namespace = match namespace.as_ref() {
+            "default" => Arc::clone(&DEFAULT),
+            other => other.into(),
+        };
+        Self { namespace, id: id.into() }
+    }
+}
+
+impl Ord for JobKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        if Arc::ptr_eq(&self.namespace, &other.namespace) {
+            return self.id.cmp(&other.id);
+        }
+        (&self.namespace, &self.id).cmp(&(&other.namespace, &other.id))
+    }
+}
+
+impl PartialOrd for JobKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

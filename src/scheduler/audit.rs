@@ -48,7 +48,7 @@ fn nodes_hold_what_they_get(input: &Input<'_>, outcome: &Outcome, problems: &mut
         if allocs.iter().any(|alloc| fresh(&alloc)) && input.nodes.place(id).is_none() {
             problems.push(format!("node {id} is not ready for this job"));
         }
-        let mut usage = (*input.lookup.usage(id)).clone();
+        let mut usage = input.lookup.usage(id).into_owned();
         let here = |alloc: &&Allocation| alloc.node_id == *id;
         let before = |wanted: &AllocId| input.lookup.alloc(wanted);
         for gone in stopped(outcome).filter(here).chain(allocs) {

@@ -100,7 +100,10 @@ impl Requirements {
         let node = nodes.node(at);
         let class = nodes.class(at).map(|class| class as usize);
         let known = class.and_then(|class| self.classes.get(class).copied().flatten());
-        let shared = known.unwrap_or_else(|| first_unmet(&self.shared, node, compiled));
+        let shared = known.unwrap_or_else(|| {
+            let example = nodes.class(at).map_or(&**node, |class| nodes.example(class));
+            first_unmet(&self.shared, example, compiled)
+        });
         if let Some(slot) = class.and_then(|class| self.classes.get_mut(class)) {
             *slot = Some(shared);
         }

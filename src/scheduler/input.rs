@@ -1,5 +1,6 @@
 //! ◆ Everything a decision may depend on.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
@@ -77,7 +78,7 @@ pub trait Lookup: fmt::Debug {
     /// The node of that id.
     fn node(&self, id: &NodeId) -> Option<Arc<Node>>;
     /// What is taken on a node.
-    fn usage(&self, id: &NodeId) -> Arc<NodeUse>;
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse>;
     /// The allocation of that id.
     fn alloc(&self, id: &AllocId) -> Option<Arc<Allocation>>;
     /// Allocations on a node that its node has not ended, of all jobs.
@@ -92,9 +93,12 @@ pub trait Lookup: fmt::Debug {
 #[derive(Debug, Default)]
 pub struct NodeSet {
     nodes: Vec<Arc<Node>>,
+    /// Copies that lie side by side: most nodes that are looked at are never fetched from memory.
+    ids: Vec<NodeId>,
     capacities: Vec<Capacity>,
     classes: Vec<Option<u32>>,
-    class_names: Vec<String>,
+    /// The first node of each class.
+    examples: Vec<Arc<Node>>,
     at: HashMap<NodeId, u32>,
     by_datacenter: BTreeMap<String, i64>,
     in_pool: i64,
@@ -117,16 +121,16 @@ impl NodeSet {
             *set.by_datacenter.entry(node.datacenter.clone()).or_default() += 1;
             let class = (!node.computed_class.is_empty()).then(|| {
                 *class_ids.entry(node.computed_class.clone()).or_insert_with(|| {
-                    set.class_names.push(node.computed_class.clone());
-                    u32::try_from(set.class_names.len() - 1).unwrap_or(u32::MAX)
+                    set.examples.push(Arc::clone(node));
+                    u32::try_from(set.examples.len() - 1).unwrap_or(u32::MAX)
                 })
             });
-            let at = u32::try_from(set.nodes.len()).unwrap_or(u32::MAX);
-            set.at.insert(node.id.clone(), at);
             set.classes.push(class);
             set.capacities.push(Capacity::of(node));
             set.nodes.push(Arc::clone(node));
         }
+        set.ids = set.nodes.iter().map(|node| node.id.as_str().into()).collect();
+        set.at = set.ids.iter().cloned().zip(0..).collect();
         set
     }
 
@@ -145,6 +149,11 @@ impl NodeSet {
         &self.nodes[at as usize]
     }
 
+    /// The id of the node at a place.
+    pub fn id(&self, at: u32) -> &NodeId {
+        &self.ids[at as usize]
+    }
+
     /// What the node at a place has.
     pub fn capacity(&self, at: u32) -> &Capacity {
         &self.capacities[at as usize]
@@ -157,12 +166,17 @@ impl NodeSet {
 
     /// The name of a class.
     pub fn class_name(&self, class: u32) -> &str {
-        &self.class_names[class as usize]
+        &self.example(class).computed_class
+    }
+
+    /// The node that stands for all of its class.
+    pub fn example(&self, class: u32) -> &Node {
+        &self.examples[class as usize]
     }
 
     /// How many classes there are.
     pub fn classes(&self) -> usize {
-        self.class_names.len()
+        self.examples.len()
     }
 
     /// The place of a node; none when it is not among them.

@@ -1,6 +1,9 @@
 //! ◆ How good a node is for a group: parts, each about −1 to 1, and their mean.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
 
 use super::constraint::Compiled;
 use super::input::Algorithm;
@@ -15,7 +18,7 @@ const BINPACK_MAX: f64 = 18.0;
 #[derive(Debug, Clone, Default)]
 pub struct Score {
     /// What people see.
-    shown: Vec<(&'static str, f64)>,
+    shown: SmallVec<[(&'static str, f64); 4]>,
     sum: f64,
     parts: f64,
 }
@@ -45,8 +48,9 @@ impl Score {
 
     /// The form of the explanation.
     pub fn explain(&self, node: &NodeId) -> NodeScore {
-        let scores =
-            self.shown.iter().map(|(name, value)| (Cow::Borrowed(*name), *value)).collect();
+        // Not collected, which would sort a copy first.
+        let mut scores = BTreeMap::new();
+        scores.extend(self.shown.iter().map(|(name, value)| (Cow::Borrowed(*name), *value)));
         NodeScore { node_id: node.clone(), scores, norm_score: self.mean() }
     }
 }

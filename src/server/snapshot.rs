@@ -1,5 +1,6 @@
 //! ◇ What a scheduler is given of a snapshot.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +21,7 @@ impl Lookup for Snapshot {
         self.0.node(id).cloned()
     }
 
-    fn usage(&self, id: &NodeId) -> Arc<NodeUse> {
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse> {
         self.0.node_use(id)
     }
 

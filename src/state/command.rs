@@ -451,6 +451,11 @@ pub enum RowTable {
     Salts,
 }
 
+impl RowTable {
+    /// How many there are: up to the last.
+    pub(super) const COUNT: usize = Self::Salts as usize + 1;
+}
+
 /// What became of a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Reply {

@@ -1,5 +1,6 @@
 //! What a snapshot answers. Lists come in the order of their ids.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -202,8 +203,8 @@ impl State {
     }
 
     /// What is taken on a node, by allocations that it has not ended. Kept up, never summed.
-    pub fn node_use(&self, id: &NodeId) -> Arc<NodeUse> {
-        self.node_use.get(id).cloned().unwrap_or_default()
+    pub fn node_use(&self, id: &NodeId) -> Cow<'_, NodeUse> {
+        self.node_use.get(id).map(|usage| Cow::Borrowed(&**usage)).unwrap_or_default()
     }
 
     /// Allocations of a job that are not terminal. Costs nothing for the others.
@@ -272,15 +273,12 @@ impl State {
 
     /// A plain row.
     pub fn row(&self, table: RowTable, key: &str) -> Option<&Arc<Row>> {
-        self.rows.get(&(table, Arc::from(key)))
+        self.plain(table).get(key)
     }
 
     /// The rows of a plain table, by key.
     pub fn rows(&self, table: RowTable) -> impl Iterator<Item = (&Arc<str>, &Arc<Row>)> {
-        self.rows
-            .range((table, Arc::from(""))..)
-            .take_while(move |((other, _), _)| *other == table)
-            .map(|((_, key), row)| (key, row))
+        self.plain(table).iter()
     }
 
     /// How many rows each table has.
@@ -297,9 +295,10 @@ impl State {
             (Table::RootKeys, self.root_keys.len()),
             (Table::Variables, self.variables.len()),
         ]);
-        for ((table, _), _) in &self.rows {
-            *counts.entry((*table).into()).or_default() += 1;
-        }
+        let plain = Table::ALL
+            .into_iter()
+            .filter_map(|table| Some((table, self.plain(table.rows()?).len())));
+        counts.extend(plain.filter(|(_, count)| *count > 0));
         counts
     }
 }

@@ -87,7 +87,7 @@ impl State {
                 self.deployments.get(id).map(|r| (text(&**r), r.modify_index))
             }
             RowKey::Row(table, id) => {
-                let row = self.rows.get(&(*table, Arc::clone(id)))?;
+                let row = self.row(*table, id)?;
                 Some((text(&row.value), row.modify_index))
             }
             // It is a part of its allocation's row.

@@ -18,6 +18,9 @@ use super::key::{Table, VersionKey};
 use super::restoration::Part;
 use super::row::Row;
 
+/// The rows of a plain table, by key.
+type Rows = OrdMap<Arc<str>, Arc<Row>>;
+
 /// Everything the servers agree on. A clone shares all rows, costs next to nothing, and never changes: it is
 /// a snapshot. Only [`super::apply()`] makes the next one.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,7 +37,8 @@ pub struct State {
     pub(super) evals: OrdMap<EvalId, Arc<Evaluation>>,
     pub(super) allocs: OrdMap<AllocId, Arc<Allocation>>,
     pub(super) deployments: OrdMap<DeploymentId, Arc<Deployment>>,
-    pub(super) rows: OrdMap<(RowTable, Arc<str>), Arc<Row>>,
+    /// Plain rows, by table.
+    rows: [Rows; RowTable::COUNT],
     pub(super) root_keys: OrdMap<KeyId, Arc<RootKey>>,
     pub(super) variables: OrdMap<VariableKey, Arc<SealedVariable>>,
     pub(super) acl: AclTables,
@@ -78,7 +82,7 @@ impl State {
             evals: OrdMap::new(),
             allocs: OrdMap::new(),
             deployments: OrdMap::new(),
-            rows: OrdMap::new(),
+            rows: Default::default(),
             root_keys: OrdMap::new(),
             variables: OrdMap::new(),
             acl: AclTables::default(),
@@ -225,8 +229,18 @@ impl State {
         }
     }
 
-    pub(super) fn insert_row(&mut self, table: RowTable, key: Arc<str>, row: Row) {
-        self.rows.insert((table, key), Arc::new(row));
+    pub(super) fn plain(&self, table: RowTable) -> &Rows {
+        &self.rows[table as usize]
+    }
+
+    pub(super) fn plain_mut(&mut self, table: RowTable) -> &mut Rows {
+        &mut self.rows[table as usize]
+    }
+
+    pub(super) fn insert_row(&mut self, table: RowTable, key: Arc<str>, row: Row) -> Arc<Row> {
+        let row = Arc::new(row);
+        self.plain_mut(table).insert(key, Arc::clone(&row));
+        row
     }
 
     pub(super) fn insert_root_key(&mut self, key: RootKey) {

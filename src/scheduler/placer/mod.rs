@@ -4,6 +4,7 @@ mod explain;
 mod group;
 mod walk;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ pub struct Placer<'a> {
     /// Where ids and choices come from.
     pub seed: Sequence,
     compiled: Compiled,
-    work: HashMap<u32, Work>,
+    work: HashMap<u32, Work<'a>>,
     /// Allocations of this job by node and group, before the plan.
     present: HashMap<NodeId, Counts>,
     /// What the plan did to that so far.
@@ -54,8 +55,8 @@ pub struct Placer<'a> {
 
 /// A node as it will be when the plan is applied.
 #[derive(Debug, Default)]
-struct Work {
-    usage: Arc<NodeUse>,
+struct Work<'a> {
+    usage: Cow<'a, NodeUse>,
     mine: Counts,
 }
 
@@ -150,7 +151,7 @@ impl<'a> Placer<'a> {
         }
         if let Some(at) = self.nodes.place(&alloc.node_id) {
             let work = self.work(at);
-            let usage = Arc::make_mut(&mut work.usage);
+            let usage = work.usage.to_mut();
             if by < 0 {
                 usage.remove(alloc);
             } else {
@@ -176,7 +177,7 @@ impl<'a> Placer<'a> {
     fn evict(&mut self, alloc: &Allocation) {
         self.gone.insert(alloc.id.clone());
         if let Some(at) = self.nodes.place(&alloc.node_id) {
-            Arc::make_mut(&mut self.work(at).usage).remove(alloc);
+            self.work(at).usage.to_mut().remove(alloc);
         }
     }
 
@@ -190,16 +191,16 @@ impl<'a> Placer<'a> {
     ) {
         if let Some(at) = self.nodes.place(&node.id) {
             let work = self.work(at);
-            Arc::make_mut(&mut work.usage).claim(alloc, resources);
+            work.usage.to_mut().claim(alloc, resources);
             change(&mut work.mine, group, 1);
         }
         self.count(group, node, 1);
     }
 
-    fn work(&mut self, at: u32) -> &mut Work {
+    fn work(&mut self, at: u32) -> &mut Work<'a> {
         let (nodes, lookup, present) = (self.nodes, self.lookup, &self.present);
         self.work.entry(at).or_insert_with(|| {
-            let id = &nodes.node(at).id;
+            let id = nodes.id(at);
             Work { usage: lookup.usage(id), mine: present.get(id).cloned().unwrap_or_default() }
         })
     }
@@ -303,7 +304,7 @@ impl<'a> Placer<'a> {
             return None;
         }
         let mut usage = lookup.usage(&node.id);
-        Arc::make_mut(&mut usage).remove(alloc);
+        usage.to_mut().remove(alloc);
         let capacity = Capacity::of(&node);
         group.ask.fits(&capacity, &usage).ok()?;
         let resources = group.ask.assign(&capacity, &usage, seed).ok()?;
@@ -349,7 +350,9 @@ impl<'a> Placer<'a> {
         metrics: &mut AllocMetric,
     ) -> Vec<Candidate> {
         let limit = self.groups[group].limit;
-        let (mut found, mut set_aside) = (Vec::new(), Vec::new());
+        let most = limit.min(self.nodes.len());
+        self.work.reserve(most);
+        let (mut found, mut set_aside) = (Vec::with_capacity(most), Vec::new());
         for _ in 0..self.walk.len() {
             if found.len() >= limit {
                 break;
@@ -438,15 +441,15 @@ impl<'a> Placer<'a> {
         order.sort_by(|a, b| candidates[*b].score.mean().total_cmp(&candidates[*a].score.mean()));
         let explain = |i: &usize| {
             let candidate = &candidates[*i];
-            candidate.score.explain(&self.nodes.node(candidate.at).id)
+            candidate.score.explain(self.nodes.id(candidate.at))
         };
         metrics.score_meta_data = order.iter().take(SCORES_KEPT).map(explain).collect();
         for best in order {
             let at = candidates[best].at;
             let preempted = std::mem::take(&mut candidates[best].preempted);
-            let mut usage = Arc::clone(&self.work(at).usage);
+            let mut usage = Cow::Borrowed(&*self.work.get(&at)?.usage);
             for alloc in &preempted {
-                Arc::make_mut(&mut usage).remove(alloc);
+                usage.to_mut().remove(alloc);
             }
             let ask = &self.groups[group].ask;
             match ask.assign(self.nodes.capacity(at), &usage, &mut self.seed) {

@@ -109,6 +109,8 @@ impl Server {
             keep(&mut job, existing, wanted.kept);
         }
         admit(&state, &job)?;
+        // Held while the log is written, it would keep all that changes meanwhile.
+        drop(state);
         let eval = (!job.is_parent()).then(|| {
             let eval = eval_of(&job, EvalTrigger::JobRegister, now());
             Box::new(Evaluation { priority: eval_priority.unwrap_or(eval.priority), ..eval })

@@ -129,7 +129,7 @@ pub(super) fn remove(tx: &mut Transaction<'_>, key: &JobKey) {
     for version in versions {
         tx.remove_submission(key, version);
     }
-    scale::forget(tx, key);
+    scale::forget(tx, &job);
     periodic::forget(tx, key);
     version::prune(tx, key);
 }
@@ -143,7 +143,7 @@ pub(super) fn add_version(tx: &mut Transaction<'_>, existing: &Job, job: Job) ->
         status_description: existing.status_description.clone(),
         ..job
     };
-    write(tx, job)
+    write(tx, job, Some(existing))
 }
 
 fn add(tx: &mut Transaction<'_>, job: Job) -> Arc<Job> {
@@ -158,13 +158,13 @@ fn add(tx: &mut Transaction<'_>, job: Job) -> Arc<Job> {
         summary::add_child(tx, &parent, job.status);
         periodic::record(tx, &parent, &job);
     }
-    write(tx, job)
+    write(tx, job, None)
 }
 
-fn write(tx: &mut Transaction<'_>, job: Job) -> Arc<Job> {
+fn write(tx: &mut Transaction<'_>, job: Job, before: Option<&Job>) -> Arc<Job> {
     let submit_time = if job.submit_time.is_never() { tx.time } else { job.submit_time };
     // Stopping changes nothing of what was found to be stable.
-    let stable = job.stop && tx.state.job(&job.key()).is_some_and(|old| old.stable);
+    let stable = job.stop && before.is_some_and(|old| old.stable);
     let job = tx.put_job(Job {
         job_modify_index: tx.index,
         submit_time,
@@ -175,7 +175,7 @@ fn write(tx: &mut Transaction<'_>, job: Job) -> Arc<Job> {
     let key = job.key();
     version::prune(tx, &key);
     summary::ensure(tx, &job);
-    scale::write_policies(tx, &job);
+    scale::write_policies(tx, &job, before);
     job
 }
 

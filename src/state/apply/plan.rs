@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::model::hash::HashSet;
 use crate::model::node::Eligibility;
-use crate::model::usage::{Capacity, NodeUse};
+use crate::model::usage::Capacity;
 use crate::model::{
     AllocId, Allocation, ClientStatus, DesiredStatus, Job, JobKey, Node, NodeId, NodeStatus, Plan,
     PlanResult,
@@ -185,7 +185,7 @@ fn check(state: &State, plan: &Plan, id: &NodeId, placed: &[Allocation]) -> Resu
 
 /// Looks at the kept sum of what is taken, not at all who take it. What the plan stops makes room for what it places.
 fn fits(state: &State, plan: &Plan, node: &Node, placed: &[Allocation]) -> Result<(), String> {
-    let mut usage = NodeUse::clone(&state.node_use(&node.id));
+    let mut usage = state.node_use(&node.id).into_owned();
     let gone: BTreeSet<&AllocId> = [&plan.node_update, &plan.node_preemptions]
         .into_iter()
         .filter_map(|part| part.get(&node.id))

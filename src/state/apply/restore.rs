@@ -71,7 +71,7 @@ fn restored(tx: &Transaction<'_>) -> Result<State, Refusal> {
     }
     // A secret that was replaced since, because it got out, must not open anything again.
     for (key, salt) in tx.state.rows(RowTable::Salts) {
-        state.rows.insert((RowTable::Salts, Arc::clone(key)), Arc::clone(salt));
+        state.plain_mut(RowTable::Salts).insert(Arc::clone(key), Arc::clone(salt));
     }
     if state.cluster_id.is_none() {
         state.cluster_id.clone_from(&tx.state.cluster_id);

@@ -104,9 +104,9 @@ fn record(tx: &mut Transaction<'_>, scale: &Scale<'_>, before: i64, eval_id: Val
 
 /// Writes the rows of the policies that a job carries, and removes those it carries no more. A stopped job
 /// has none.
-pub(super) fn write_policies(tx: &mut Transaction<'_>, job: &Job) {
+pub(super) fn write_policies(tx: &mut Transaction<'_>, job: &Job, before: Option<&Job>) {
     let wanted = if job.stop { BTreeMap::new() } else { policies(job) };
-    for id in policy_ids(tx, &job.key()) {
+    for id in before.map(|before| policy_ids(tx, before)).unwrap_or_default() {
         if !wanted.contains_key(&*id) {
             tx.remove_row(RowTable::ScalingPolicies, &id);
         }
@@ -126,22 +126,20 @@ pub(super) fn write_policies(tx: &mut Transaction<'_>, job: &Job) {
 }
 
 /// Removes what is kept about the scaling of a job.
-pub(super) fn forget(tx: &mut Transaction<'_>, key: &JobKey) {
-    for id in policy_ids(tx, key) {
+pub(super) fn forget(tx: &mut Transaction<'_>, job: &Job) {
+    for id in policy_ids(tx, job) {
         tx.remove_row(RowTable::ScalingPolicies, &id);
     }
-    tx.remove_row(RowTable::ScalingEvents, &Arc::from(job_row_key(key)));
+    tx.remove_row(RowTable::ScalingEvents, &Arc::from(job_row_key(&job.key())));
 }
 
-fn policy_ids(tx: &Transaction<'_>, key: &JobKey) -> Vec<Arc<str>> {
-    let is = |row: &Row, name: &str, wanted: &str| {
-        row.value.pointer(&format!("/Target/{name}")).and_then(Value::as_str) == Some(wanted)
+/// The rows that were written for this version of a job.
+fn policy_ids(tx: &Transaction<'_>, job: &Job) -> Vec<Arc<str>> {
+    let is_own = |id: &String| {
+        let target = tx.state.row(RowTable::ScalingPolicies, id).map(|row| &row.value["Target"]);
+        target.is_some_and(|target| target["Job"] == job.id && target["Namespace"] == job.namespace)
     };
-    tx.state
-        .rows(RowTable::ScalingPolicies)
-        .filter(|(_, row)| is(row, "Job", &key.id) && is(row, "Namespace", &key.namespace))
-        .map(|(id, _)| Arc::clone(id))
-        .collect()
+    policies(job).into_keys().filter(is_own).map(Arc::from).collect()
 }
 
 /// The policies in a job by their ids.

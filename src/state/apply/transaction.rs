@@ -33,7 +33,11 @@ impl<'a> Transaction<'a> {
 
     /// What changed, each row once, as it is at the end.
     pub(super) fn into_changes(self) -> Vec<Change> {
+        if self.changes.len() < 2 {
+            return self.changes;
+        }
         let mut seen = HashSet::default();
+        seen.reserve(self.changes.len());
         let mut changes: Vec<Change> = self
             .changes
             .into_iter()
@@ -187,14 +191,12 @@ impl<'a> Transaction<'a> {
     }
 
     pub(super) fn put_row(&mut self, table: RowTable, key: Arc<str>, row: Row) {
-        self.state.insert_row(table, Arc::clone(&key), row);
-        if let Some(row) = self.state.rows.get(&(table, Arc::clone(&key))).cloned() {
-            self.note(RowKey::Row(table, key), Object::Row(row));
-        }
+        let row = self.state.insert_row(table, Arc::clone(&key), row);
+        self.note(RowKey::Row(table, key), Object::Row(row));
     }
 
     pub(super) fn remove_row(&mut self, table: RowTable, key: &Arc<str>) -> Option<Arc<Row>> {
-        let row = self.state.rows.remove(&(table, Arc::clone(key)))?;
+        let row = self.state.plain_mut(table).remove(key)?;
         let object = Object::Row(Arc::clone(&row));
         self.note_removed(RowKey::Row(table, Arc::clone(key)), object);
         Some(row)

@@ -1,5 +1,6 @@
 //! A small world: nodes, jobs and allocations, and what applying a plan does to them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ impl Lookup for World {
         self.nodes.get(id).cloned()
     }
 
-    fn usage(&self, id: &NodeId) -> Arc<NodeUse> {
-        Arc::new(NodeUse::of(self.allocs.values().filter(|a| a.node_id == *id).map(|a| &**a)))
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse> {
+        Cow::Owned(NodeUse::of(self.allocs.values().filter(|a| a.node_id == *id).map(|a| &**a)))
     }
 
     fn alloc(&self, id: &AllocId) -> Option<Arc<Allocation>> {

@@ -272,6 +272,19 @@ fn scaling_changes_the_count_and_is_recorded() {
 }
 
 #[test]
+fn a_version_without_its_scaling_policy_removes_that_and_no_other() {
+    let mut world = World::new();
+    for mut spec in [job("a"), job("b")] {
+        let policy = crate::model::group::ScalingPolicy { max: 5, ..Default::default() };
+        spec.task_groups[0].scaling = Some(policy);
+        world.register(spec);
+    }
+    world.register(job("a"));
+    let left = world.state.rows(RowTable::ScalingPolicies);
+    assert_eq!(left.map(|(_, row)| &row.value["Target"]["Job"]).collect::<Vec<_>>(), ["b"]);
+}
+
+#[test]
 fn events_are_named_by_the_command() {
     let mut world = World::new();
     let applied = world.register(job("a"));
