@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -209,7 +210,8 @@ fn settings(timing: Timing, retention: Retention) -> Result<Config, OpenError> {
 fn is_only_voter(raft: &Openraft, id: u64) -> bool {
     let metrics = raft.server_metrics();
     let seen = metrics.borrow_watched();
-    seen.membership_config.membership().voter_ids().eq([id])
+    let sets = seen.membership_config.membership().get_joint_config();
+    !sets.is_empty() && sets.iter().all(|voters| voters.iter().eq([&id]))
 }
 
 async fn bootstrap(raft: &Openraft, members: BTreeMap<u64, Member>) -> Result<(), OpenError> {
@@ -307,7 +309,7 @@ impl RaftHandle {
     /// Proposes `intent` and waits until it is applied here; gives the state's index then, and the reply. A
     /// refusal by the state machine is a reply.
     pub async fn propose(&self, intent: Intent) -> Result<(Index, Reply), ProposeError> {
-        self.in_time(self.submit(intent)).await?
+        self.in_time(pin!(self.submit(intent))).await?
     }
 
     /// As [`RaftHandle::propose`], but waits as long as it takes.
@@ -324,16 +326,30 @@ impl RaftHandle {
     }
 
     /// Waits for a proposal no longer than anybody should. It may be agreed on later.
-    pub async fn in_time<T>(&self, proposal: impl Future<Output = T>) -> Result<T, ProposeError> {
-        let limit = Duration::from_millis(self.inner.timing.propose_ms);
-        let proposal = tokio::time::timeout(limit, proposal);
-        let proposed = tokio::select! {
-            biased;
-            proposed = proposal => proposed.ok(),
-            () = self.lost(), if !self.is_alone() => None,
-            () = self.stuck() => None,
+    pub async fn in_time<T>(
+        &self,
+        proposal: impl Future<Output = T> + Unpin,
+    ) -> Result<T, ProposeError> {
+        let given_up = async {
+            // Nearly all are done by then, and pay for one timer only.
+            tokio::time::sleep(AGAIN).await;
+            Box::pin(self.hopeless()).await;
         };
-        proposed.ok_or_else(|| self.explained(ProposeError::no_quorum()))
+        tokio::select! {
+            biased;
+            proposed = proposal => Ok(proposed),
+            () = given_up => Err(self.explained(ProposeError::no_quorum())),
+        }
+    }
+
+    /// Completes when a proposal is not worth waiting for any longer.
+    async fn hopeless(&self) {
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(Duration::from_millis(self.inner.timing.propose_ms)) => {}
+            () = self.lost(), if !self.is_alone() => {}
+            () = self.stuck() => {}
+        }
     }
 
     /// Completes when the log's disk keeps failing.
@@ -354,7 +370,8 @@ impl RaftHandle {
         if direct.is_alone {
             let texts: Vec<String> = text.into_iter().collect();
             let batch = Batch::new(vec![command], &texts);
-            let Answers(answers) = proposer::write(&self.inner.desk.raft, batch).await?;
+            // Boxed: its kilobytes would be moved about with every proposal.
+            let Answers(answers) = Box::pin(proposer::write(&self.inner.desk.raft, batch)).await?;
             return answers.into_iter().next().ok_or_else(|| {
                 ProposeError::Stopped("a command was applied without a reply".to_owned())
             });

@@ -9,9 +9,9 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
 use super::forms::{PlacedCircle, Position};
 use super::keeper::{APPLIED, Facts, Keeper, MEMBERSHIP};
-use super::types::{Answers, Batch, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
+use super::types::{Answers, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::state::disk::Loaded;
-use crate::state::{Change, EventBatch, State, Watch, apply};
+use crate::state::{Change, Command, EventBatch, State, Watch, apply};
 
 /// Entries that are applied together and published once.
 const TOGETHER: usize = 256;
@@ -80,10 +80,10 @@ impl Machine {
         })
     }
 
-    fn apply_batch(&mut self, batch: &Batch, done: &mut Done) -> Answers {
-        let answers = batch.commands().iter().map(|command| {
+    fn apply_batch(&mut self, commands: Vec<Command>, done: &mut Done) -> Answers {
+        let answers = commands.into_iter().map(|command| {
             let index = self.state.index().saturating_add(1);
-            let applied = apply(&mut self.state, command, index);
+            let applied = apply(&mut self.state, &command, index);
             done.is_replaced |= applied.is_replaced;
             done.changes.extend(applied.changes);
             done.batches.push(EventBatch { index, events: applied.events });
@@ -151,7 +151,9 @@ impl RaftStateMachine<Types> for Machine {
                 last = Some(entry.log_id);
                 let answers = match entry.payload {
                     EntryPayload::Blank => Answers::default(),
-                    EntryPayload::Normal(batch) => self.apply_batch(&batch, &mut done),
+                    EntryPayload::Normal(batch) => {
+                        self.apply_batch(batch.take_commands()?, &mut done)
+                    }
                     EntryPayload::Membership(circle) => {
                         membership = Some(StoredMembership::new(last, circle));
                         Answers::default()

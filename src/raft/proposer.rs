@@ -16,12 +16,14 @@ use super::types::{Answers, Batch, Openraft, Types};
 use crate::model::Index;
 use crate::state::{Command, Reply};
 use crate::sys::clock;
-use crate::sys::tasks::Stop;
+use crate::sys::tasks::{Stop, after_the_ready};
 
 /// Entries that may be under way.
 const UNDER_WAY: usize = 2;
 /// Commands in one entry.
 const COMMANDS: usize = 512;
+/// So many are not split: applying them takes less time than another sync.
+const FEW: usize = 16;
 /// Bytes in one entry, more or less.
 const BYTES: usize = 1 << 20;
 /// How long others that are slow are waited for …
@@ -48,22 +50,33 @@ pub(super) fn mailbox() -> (mpsc::Sender<Proposal>, mpsc::Receiver<Proposal>) {
 /// Packs and proposes what comes, until it stops or nobody can propose any more.
 pub(super) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, stop: Stop) {
     let mut under_way = FuturesUnordered::new();
-    let mut left = None;
+    let (mut left, mut carried) = (None, 0);
     loop {
         let first = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             // Dropping it loses nothing: the entries stay in `under_way`.
-            Some(()) = under_way.next() => continue,
+            Some(count) = under_way.next() => {
+                carried -= count;
+                continue;
+            }
             // Dropping it loses nothing: a proposal is taken only when this returns.
             first = next(&mut left, &mut mailbox), if under_way.len() < UNDER_WAY => first,
         };
         let Some(first) = first else { return };
         // Those who were answered together come back together. Without this the first of them has a sync to itself.
-        tokio::task::yield_now().await;
-        let (batch, answers) = pack(first, &mut mailbox, &mut left);
+        after_the_ready().await;
+        let most = share(1 + mailbox.len(), carried);
+        let (batch, answers) = pack(first, most, &mut mailbox, &mut left);
+        carried += answers.len();
         under_way.push(propose(&raft, batch, answers));
     }
+}
+
+/// How many of those `waiting` go into the next entry while so many are `carried` by others. A crowd is split evenly: in one entry it
+/// would keep the disk and the processor busy in turns, never both.
+fn share(waiting: usize, carried: usize) -> usize {
+    (waiting + carried).div_ceil(UNDER_WAY).clamp(FEW, COMMANDS).min(waiting)
 }
 
 async fn next(
@@ -76,13 +89,15 @@ async fn next(
     }
 }
 
-/// The first and all that wait behind it, as far as they fit into one entry.
+/// The first and those behind it, `most` together, as far as they fit into one entry.
 fn pack(
     first: Proposal,
+    most: usize,
     mailbox: &mut mpsc::Receiver<Proposal>,
     left: &mut Option<Proposal>,
 ) -> (Batch, Vec<oneshot::Sender<Answer>>) {
-    let (mut commands, mut texts, mut answers) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut commands, mut texts, mut answers) =
+        (Vec::with_capacity(most), Vec::with_capacity(most), Vec::with_capacity(most));
     let mut bytes = 0;
     let mut take = |proposal: Proposal| {
         commands.push(proposal.command);
@@ -91,7 +106,7 @@ fn pack(
     };
     bytes += first.text.as_ref().map_or(0, String::len);
     take(first);
-    for _ in 1..COMMANDS {
+    for _ in 1..most {
         let Ok(proposal) = mailbox.try_recv() else { break };
         bytes += proposal.text.as_ref().map_or(0, String::len);
         if bytes > BYTES {
@@ -103,15 +118,18 @@ fn pack(
     (Batch::new(commands, &texts), answers)
 }
 
-async fn propose(raft: &Openraft, batch: Batch, answers: Vec<oneshot::Sender<Answer>>) {
+/// Has an entry agreed on and answers those who wait for it; says how many they were.
+async fn propose(raft: &Openraft, batch: Batch, answers: Vec<oneshot::Sender<Answer>>) -> usize {
+    let count = answers.len();
     let results: Vec<Answer> = match write(raft, batch).await {
         Ok(Answers(results)) => results.into_iter().map(Ok).collect(),
-        Err(error) => vec![Err(error); answers.len()],
+        Err(error) => vec![Err(error); count],
     };
     for (answer, result) in answers.into_iter().zip(results) {
         // Whoever asked may have stopped waiting.
         let _gone = answer.send(result).is_err();
     }
+    count
 }
 
 /// Has it agreed on. While the others are slow to answer nothing is taken into the log, and it is tried again: a disk may
@@ -146,5 +164,17 @@ fn refusal(error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
             | ClientWriteError::PreconditionFailed(_)),
         ) => ProposeError::Invalid(error.to_string()),
         RaftError::Fatal(fatal) => ProposeError::Stopped(fatal.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_go_together_and_a_crowd_in_halves() {
+        assert_eq!([share(1, 0), share(12, 0), share(3, 60)], [1, 12, 3]);
+        assert_eq!([share(64, 0), share(63, 1), share(32, 32)], [32; 3]);
+        assert_eq!(share(MAILBOX, 0), COMMANDS);
     }
 }

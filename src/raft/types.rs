@@ -1,7 +1,7 @@
 //! What openraft is told of us: our commands, our answers, our servers.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::type_config::alias::{
     EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
@@ -46,7 +46,8 @@ pub struct Member {
 pub struct Batch(Arc<Inner>);
 
 struct Inner {
-    commands: Vec<Command>,
+    /// Until they are applied. The log and the other servers need only the text.
+    commands: Mutex<Option<Vec<Command>>>,
     text: String,
 }
 
@@ -60,18 +61,20 @@ impl Batch {
             text.push_str(one);
         }
         text.push(']');
-        Self(Arc::new(Inner { commands, text }))
+        Self(Arc::new(Inner { commands: Mutex::new(Some(commands)), text }))
     }
 
     /// A batch as the log has it.
     pub(super) fn parse(text: String) -> Result<Self, serde_json::Error> {
-        // As bytes, as requests are read: the reader of every noun is compiled once.
-        let commands = serde_json::from_slice(text.as_bytes())?;
-        Ok(Self(Arc::new(Inner { commands, text })))
+        let commands = commands_of(&text)?;
+        Ok(Self(Arc::new(Inner { commands: Mutex::new(Some(commands)), text })))
     }
 
-    pub(super) fn commands(&self) -> &[Command] {
-        &self.0.commands
+    /// The commands, for the state machine: they are freed while the processor still has them at hand. A second time they are
+    /// read from the text.
+    pub(super) fn take_commands(&self) -> Result<Vec<Command>, serde_json::Error> {
+        let kept = self.0.commands.lock().unwrap_or_else(PoisonError::into_inner).take();
+        kept.map_or_else(|| commands_of(self.text()), Ok)
     }
 
     /// The text in the log: an array of commands.
@@ -80,15 +83,20 @@ impl Batch {
     }
 }
 
+fn commands_of(text: &str) -> Result<Vec<Command>, serde_json::Error> {
+    // As bytes, as requests are read: the reader of every noun is compiled once.
+    serde_json::from_slice(text.as_bytes())
+}
+
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} commands", self.0.commands.len())
+        write!(f, "commands of {} bytes", self.0.text.len())
     }
 }
 
 impl fmt::Display for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} commands", self.0.commands.len())
+        write!(f, "commands of {} bytes", self.0.text.len())
     }
 }
 

@@ -74,6 +74,19 @@ pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
+/// Goes on after the tasks that are ready now. [`tokio::task::yield_now`] would also wait for all that those wake.
+pub async fn after_the_ready() {
+    let mut has_waited = false;
+    let turn = |cx: &mut Context<'_>| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    };
+    std::future::poll_fn(turn).await;
+}
+
 /// The tasks of one owner.
 #[derive(Debug, Clone)]
 pub struct Tasks {

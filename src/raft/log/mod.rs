@@ -276,7 +276,7 @@ impl View {
     }
 }
 
-/// About what an entry takes in memory.
+/// About what an entry takes in memory until it is applied.
 pub(super) fn length(entry: &Entry) -> usize {
     match &entry.payload {
         openraft::EntryPayload::Normal(batch) => 2 * batch.text().len() + 256,

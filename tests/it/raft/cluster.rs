@@ -217,3 +217,15 @@ async fn a_leader_that_is_cut_off_gives_up_telling_its_new_address() {
     assert!(matches!(told, Ok(Err(_))), "{told:?}");
     three.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_cut_off_does_not_wait_for_ever_for_other_voters() {
+    let three = Three::start().await;
+    let leader = three.leader().await;
+    put(&leader, "k", 1).await;
+    three.net.cut.lock().unwrap().extend(three.servers.keys());
+    let alone = leader.change_members(MemberChange::Voters([leader.id()].into()));
+    let told = tokio::time::timeout(LONG, alone).await;
+    assert!(matches!(told, Ok(Err(_))), "{told:?}");
+    three.stop().await;
+}
