@@ -127,6 +127,8 @@ impl Authority {
         let name = format!("{}.{region}.nomad", name(role));
         let mut params = CertificateParams::new(vec![name.clone()])?;
         params.distinguished_name.push(DnType::CommonName, name);
+        // Else it follows from the key, which a renewal keeps; RFC 5280, section 4.1.2.2, wants each once.
+        params.serial_number = Some(crate::sys::ids::random_u64().into());
         // It begins long ago: many a small machine wakes up in 1970.
         let now = Duration::from_nanos(clock::unix_nanos().unsigned_abs());
         params.not_before = rcgen::date_time_ymd(1970, 1, 1);

@@ -157,6 +157,11 @@ mod tests {
         let authority = Arc::new(Authority::open(&files).unwrap().unwrap());
         assert!(valid_for(&files.cert) > AHEAD);
 
+        let serial = || {
+            let chain = certificates(&files.cert).unwrap();
+            parse_x509_certificate(&chain[0]).unwrap().1.raw_serial_as_string()
+        };
+        let first = serial();
         let secret = std::fs::read(&files.key).unwrap();
         std::fs::write(&files.cert, "spoilt").unwrap();
         assert!(valid_for(&files.cert).is_zero());
@@ -165,6 +170,7 @@ mod tests {
         assert_eq!(renewing.renew().await, LOOK);
         assert!(valid_for(&files.cert) > AHEAD);
         assert_eq!(std::fs::read(&files.key).unwrap(), secret);
+        assert_ne!(serial(), first);
         super::super::tls::Tls::load(&files, "global", true).unwrap();
     }
 }
