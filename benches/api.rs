@@ -5,6 +5,8 @@
 //! whose count is zero, so that it is evaluated and nothing is placed; it counts when its evaluation is complete.
 //! Beside it, in the same round, raw SQLite commits of the same job on the same disk. The clients run on the same
 //! processors as the agent. The disk has a write budget on many machines: the runs are short, take turns and rest.
+//!
+//! Where `NOMAD_BINARY` names Nomad, it does the same in each round; else its figures are those of another day.
 
 #![expect(
     clippy::print_stdout,
@@ -35,6 +37,8 @@ use wire::Wire;
 
 /// How long one run takes.
 const LIMIT: Duration = Duration::from_secs(2);
+/// Before each.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// One kind of work, measured once a round.
 struct Series {
@@ -42,6 +46,8 @@ struct Series {
     work: Work,
     /// What Nomad does of it a second on such a machine.
     nomad: Option<f64>,
+    /// What it did in each round of this run, if it took part.
+    nomad_rates: Vec<f64>,
     least: Option<f64>,
     rates: Vec<f64>,
     ms: Vec<f64>,
@@ -65,22 +71,28 @@ fn main() {
     let rounds: usize = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(3);
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let agent = Agent::start(&parent);
+    let nomad = std::env::var_os("NOMAD_BINARY").map(|nomad| Agent::of(&nomad, &parent));
     let mut all = series();
     let mut serial = 0;
     table::load("before");
     for round in 0..rounds {
         for one in &mut all {
-            rest(Duration::from_millis(500));
+            rest(PAUSE);
             serial += 1;
-            let before = cpu_us(&agent);
-            let (rate, ms) = match one.work {
+            let run = |agent| match one.work {
                 Work::RawSqlite => raw_sqlite(&dir.path().join(format!("raw-{round}.db"))),
-                Work::Register(clients) => register(&agent, clients, serial),
-                Work::RegisterAndWait => register_and_wait(&agent, serial),
-                Work::Read(path, clients) => read(&agent, path, clients),
+                Work::Register(clients) => register(agent, clients, serial),
+                Work::RegisterAndWait => register_and_wait(agent, serial),
+                Work::Read(path, clients) => read(agent, path, clients),
             };
+            let before = cpu_us(&agent);
+            let (rate, ms) = run(&agent);
             if !matches!(one.work, Work::RawSqlite) {
                 one.cpu_us.push((cpu_us(&agent) - before) / number(ms.len()));
+                if let Some(nomad) = &nomad {
+                    rest(PAUSE);
+                    one.nomad_rates.push(run(nomad).0);
+                }
             }
             one.rates.push(rate);
             one.ms.extend(ms);
@@ -88,6 +100,10 @@ fn main() {
     }
     table::load("after");
     print(&all);
+    println!(
+        "Nomad was measured {}.",
+        if nomad.is_some() { "in this run" } else { "on another day" }
+    );
     if let Some(commits) = quantile(&all[0].rates, 0.5) {
         println!(
             "One client waits for one commit after the other: on this disk no server that syncs could register more \
@@ -101,6 +117,7 @@ fn series() -> Vec<Series> {
         name,
         work,
         nomad,
+        nomad_rates: Vec::new(),
         least,
         rates: Vec::new(),
         ms: Vec::new(),
@@ -131,6 +148,7 @@ fn print(all: &[Series]) {
     ]);
     for one in all {
         let rate = quantile(&one.rates, 0.5);
+        let nomad = quantile(&one.nomad_rates, 0.5).or(one.nomad);
         let to_raw = match one.work {
             Work::Read(..) => None,
             Work::RawSqlite | Work::Register(_) | Work::RegisterAndWait => {
@@ -144,8 +162,8 @@ fn print(all: &[Series]) {
             show(quantile(&one.ms, 0.99)),
             show(quantile(&one.cpu_us, 0.5)),
             show(to_raw),
-            show(one.nomad),
-            show(rate.zip(one.nomad).map(|(own, nomad)| own / nomad)),
+            show(nomad),
+            show(rate.zip(nomad).map(|(own, nomad)| own / nomad)),
             one.least.map(|least| judge('≥', least, rate)).unwrap_or_default(),
         ]);
     }

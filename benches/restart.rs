@@ -101,7 +101,7 @@ fn restart(agent: &mut Agent, ids: &[&str]) -> [f64; 2] {
     agent.child.kill().unwrap();
     agent.child.wait().unwrap();
     let (began, begun) = (Timestamp::now(), monotonic());
-    agent.child = launch(&agent.dir.path().canonicalize().unwrap());
+    agent.child = launch(&agent::binary(), &agent.dir.path().canonicalize().unwrap());
     let mut wire = until(|| Wire::tcp(&agent.address).ok());
     for id in ids {
         // Only whoever has the allocation in hand knows.

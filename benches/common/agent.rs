@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 #[path = "wait.rs"]
 pub(crate) mod wait;
 
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
@@ -28,6 +29,11 @@ pub(crate) struct Agent {
 impl Agent {
     /// Starts one with its data below `parent`, synced as in production, and waits until its node is ready.
     pub(crate) fn start(parent: &Path) -> Self {
+        Self::of(&binary(), parent)
+    }
+
+    /// The same of another program that reads Nomad's configuration.
+    pub(crate) fn of(program: &OsStr, parent: &Path) -> Self {
         let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(parent).unwrap();
         let path = dir.path().canonicalize().unwrap();
         let free = || TcpListener::bind("127.0.0.1:0").unwrap();
@@ -37,15 +43,18 @@ impl Agent {
             "name": "bench",
             "data_dir": path.join("data"),
             "ports": { "http": port(&http), "rpc": port(&rpc) },
+            "bind_addr": "127.0.0.1",
+            "advertise": { "http": "127.0.0.1", "rpc": "127.0.0.1", "serf": "127.0.0.1" },
+            "disable_update_check": true,
             "acl": { "enabled": false },
-            "server": { "enabled": true },
+            "server": { "enabled": true, "bootstrap_expect": 1 },
             "client": { "enabled": true },
             "plugin": { "raw_exec": { "config": { "enabled": true } } },
         });
         let address = format!("127.0.0.1:{}", port(&http));
         drop((http, rpc));
         std::fs::write(path.join("agent.json"), config.to_string()).unwrap();
-        let agent = Self { child: launch(&path), dir, address };
+        let agent = Self { child: launch(program, &path), dir, address };
         eventually("the node is ready", || {
             let nodes = Wire::tcp(&agent.address).ok()?.get("/v1/nodes");
             let is_ready = nodes.status == 200 && nodes.json()[0]["Status"] == "ready";
@@ -78,12 +87,15 @@ impl Agent {
     }
 }
 
+/// The binary that is measured. It may be another build: as a package has it, or of an earlier day.
+pub(crate) fn binary() -> OsString {
+    std::env::var_os("STEAD_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_stead").into())
+}
+
 /// The agent's process, with the configuration in `path`.
-pub(crate) fn launch(path: &Path) -> Child {
+pub(crate) fn launch(program: &OsStr, path: &Path) -> Child {
     let log = File::options().create(true).append(true).open(path.join("agent.log")).unwrap();
-    // Another build of it may be measured: as a package has it, or of an earlier day.
-    let binary = std::env::var_os("STEAD_BINARY");
-    command(binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_stead").into()))
+    command(program)
         .args(["agent", "-config"])
         .arg(path.join("agent.json"))
         .stdout(log.try_clone().unwrap())

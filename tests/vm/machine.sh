@@ -8,6 +8,8 @@
 #
 # Needs root (to make the disk), mmdebstrap, qemu-system-x86_64 and about 2 GiB of disk. No network: it has only its loopback.
 
+processors=(-smp 2)
+
 machine_begin() {
   [ "$(id -u)" = 0 ] || { echo "run this as root: it makes a disk with device nodes and owners" >&2; exit 1; }
   bash tests/packages.sh build image vm
@@ -66,7 +68,7 @@ machine_disk() {
 }
 
 machine_boot() {
-  qemu-system-x86_64 -machine accel=tcg -cpu max -smp 2 -m 2048 -nographic -no-reboot -nic none \
+  qemu-system-x86_64 -machine accel=tcg -cpu max "${processors[@]}" -m 2048 -nographic -no-reboot -nic none \
     -kernel "$work/vmlinuz" -initrd "$work/initrd" -drive "file=$work/disk,if=virtio,format=raw,cache=unsafe" \
     -append "root=/dev/vda rw console=ttyS0 quiet panic=-1 systemd.show_status=0 $*" \
     </dev/null >"$work/console" 2>&1 &

@@ -13,11 +13,12 @@ containers=$(word containers)
 programs() { pgrep -f '^/bin/busybox httpd -f -p 80'; }
 until_all_run() {
   local n
-  for n in $(seq 2000); do
+  for n in $(seq 100); do
     if [ "$(programs | wc -l)" = "$containers" ]; then return; fi
-    read -rt 0.2 <> <(:)
+    # Seldom: looking takes the processor from what is measured, and when they began is noted by the kernel.
+    read -rt 5 <> <(:)
   done
-  stead job status reboot
+  stead job status
   fail "$(programs | wc -l) of $containers run after some minutes"
 }
 last_began() { # in seconds since the boot (proc(5), field 22 of stat)
@@ -43,10 +44,9 @@ ip link set lo up
 case $(word then) in
   prepare)
     /srv/stead setup -yes >/dev/null || fail "stead setup"
-    sed "s/@/$containers/" >/srv/reboot.hcl <<'JOB'
-job "reboot" {
+    cat >/srv/reboot.hcl <<'JOB'
+job "web@" {
   group "web" {
-    count = @
     ephemeral_disk {
       size = 10
     }
@@ -76,13 +76,15 @@ job "reboot" {
   }
 }
 JOB
-    stead job run -detach /srv/reboot.hcl || fail "stead job run"
+    for n in $(seq "$containers"); do
+      sed "s/@/$n/" /srv/reboot.hcl | stead job run -detach - || fail "stead job run"
+    done
     until_all_run
     make_units
     ;;
   look)
     until_all_run
-    say "$containers containers run $(took stead) s after the agent's start"
+    say "$containers jobs run $(took stead) s after the agent's start"
     # Nothing of it is left for the next boot.
     stead setup -remove -yes >/dev/null || fail "stead setup -remove"
     # shellcheck disable=SC2046
