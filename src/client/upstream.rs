@@ -65,7 +65,7 @@ pub(super) fn retry_after(failures: usize) -> Duration {
 pub(super) fn beat_again_after(failures: usize, lease: Duration) -> Duration {
     const WHILE_LEASED: Duration = Duration::from_millis(500);
     let pause = retry_after(failures);
-    if lease.is_zero() { pause } else { pause.min(WHILE_LEASED) }
+    if lease.is_zero() { pause } else { pause.min(WHILE_LEASED).min(lease) }
 }
 
 /// Something of the cluster that tasks read.

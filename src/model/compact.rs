@@ -109,7 +109,7 @@ const SPARSE: [&str; 90] = [
     "WorkloadIdentity",
 ];
 
-static IS_SPARSE: LazyLock<HashSet<&str>> = LazyLock::new(|| SPARSE.into_iter().collect());
+static SPARSE_SET: LazyLock<HashSet<&str>> = LazyLock::new(|| SPARSE.into_iter().collect());
 
 /// A value as short JSON.
 pub fn text<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
@@ -128,7 +128,7 @@ struct Writer {
     name: Option<(&'static str, &'static str)>,
 }
 
-/// Whether what was written is nothing.
+/// Whether the value is nothing.
 type Outcome = Result<bool, Error>;
 
 impl Writer {
@@ -141,12 +141,14 @@ impl Writer {
         }
     }
 
+    /// Writes a value, or its beginning; returns its [`Outcome`].
     fn something(&mut self, text: &str) -> bool {
         self.begin();
         self.out.push_str(text);
         false
     }
 
+    /// Writes a value that is nothing unless its field may be left out; returns its [`Outcome`].
     fn nothing(&mut self, text: &str) -> bool {
         if self.name.take().is_none() {
             self.out.push_str(text);
@@ -321,7 +323,7 @@ impl<'w> Serializer for &'w mut Writer {
         if name.starts_with('$') {
             return Err(Error::custom("only its own library knows how it is written"));
         }
-        let is_sparse = IS_SPARSE.contains(name);
+        let is_sparse = SPARSE_SET.contains(name);
         Ok(self.parts("{", "}", if is_sparse { Sparse::Yes } else { Sparse::No }))
     }
 

@@ -77,7 +77,7 @@ impl Timestamp {
 }
 
 /// A point on a clock that nobody sets, for waits that last as long as was asked. It shows the same as the wall clock when a
-/// process begins, so the next process can go on from one that was written down.
+/// process begins, so one that an earlier process wrote down is off only by as much as the clock was set since.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Steady(pub i64);

@@ -41,6 +41,8 @@ const GRACE: Duration = Duration::from_secs(5);
 const LOST: Duration = Duration::from_secs(5);
 /// How long the others may take to agree without a disk that fails, and that one to be well again.
 const FAILING: Duration = Duration::from_secs(3);
+/// Nearly all proposals are done by then, and pay for one timer only. The others' time counts from here.
+const USUAL: Duration = Duration::from_millis(50);
 /// How soon it is looked again.
 const AGAIN: Duration = Duration::from_millis(50);
 /// Why a server in memory is alone for ever.
@@ -331,12 +333,12 @@ impl RaftHandle {
         proposal: impl Future<Output = T> + Unpin,
     ) -> Result<T, ProposeError> {
         let given_up = async {
-            // Nearly all are done by then, and pay for one timer only.
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(USUAL).await;
             Box::pin(self.hopeless()).await;
         };
         tokio::select! {
             biased;
+            // Dropping it takes nothing back: what is in the log stays there.
             proposed = proposal => Ok(proposed),
             () = given_up => Err(self.explained(ProposeError::no_quorum())),
         }
@@ -507,7 +509,7 @@ impl RaftHandle {
     }
 
     /// Changes the members. Waits no longer than for a proposal: a leader that moved and is replaced meanwhile would wait for
-    /// ever. The change itself goes on, also when who asked goes away: one of the voters must not be left between its two steps.
+    /// ever. The change itself goes on, also when who asked goes away: it may have two steps, and must not be left between them.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), MembershipError> {
         let attempt = change.attempt();
         if matches!(change, MemberChange::TakeIn(..)) && !self.inner.log.is_kept() {

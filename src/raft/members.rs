@@ -6,11 +6,15 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::ForwardReason;
 
 use super::leadership::Peer;
 use super::net::Sendings;
 use super::types::{Member, Openraft};
 use crate::sys::report::Kind;
+
+/// How soon the second step of a change of the voters is tried again.
+const AGAIN: Duration = Duration::from_millis(100);
 
 /// What a member does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +87,17 @@ impl MemberChange {
             Self::Update(id, member) => {
                 change(ChangeMembers::SetNodes([(id, member)].into())).await
             }
-            Self::Voters(ids) => change(ChangeMembers::ReplaceAllVoters(ids)).await,
+            Self::Voters(ids) => loop {
+                let changed = change(ChangeMembers::ReplaceAllVoters(ids.clone())).await;
+                // After a slow first step the second finds the leader's lease run out, and only a new leader would end it.
+                let forward = changed.as_ref().err().and_then(|error| error.forward_to_leader());
+                let is_late =
+                    forward.is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired);
+                if !is_late || !is_changing(&raft) {
+                    break changed;
+                }
+                tokio::time::sleep(AGAIN).await;
+            },
             Self::Remove(ids) => change(ChangeMembers::RemoveNodes(ids)).await,
         };
         changed.map(drop).map_err(|error| MembershipError { attempt, reason: error.to_string() })

@@ -1,7 +1,8 @@
 //! Commands that wait together become one entry of the log: one agreement and one sync for all of them.
 //!
 //! A command that comes while nothing is under way goes at once. While entries are under way the others
-//! gather, at most [`UNDER_WAY`] entries at a time, so that one is being written while the next fills.
+//! gather, at most [`UNDER_WAY`] entries at a time, so that one is being written while the next fills. A crowd
+//! is shared out among them.
 
 use std::time::Duration;
 

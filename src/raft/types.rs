@@ -71,7 +71,7 @@ impl Batch {
     }
 
     /// The commands, for the state machine: they are freed while the processor still has them at hand. A second time they are
-    /// read from the text.
+    /// read from the text; a log without texts ends with its state machine, and has no second time.
     pub(super) fn take_commands(&self) -> Result<Vec<Command>, serde_json::Error> {
         let kept = self.0.commands.lock().unwrap_or_else(PoisonError::into_inner).take();
         kept.map_or_else(|| commands_of(self.text()), Ok)

@@ -101,6 +101,7 @@ impl Requirements {
         let class = nodes.class(at).map(|class| class as usize);
         let known = class.and_then(|class| self.classes.get(class).copied().flatten());
         let shared = known.unwrap_or_else(|| {
+            // Always the same one, which the processor's cache has.
             let example = nodes.class(at).map_or(&**node, |class| nodes.example(class));
             first_unmet(&self.shared, example, compiled)
         });

@@ -1,6 +1,6 @@
 //! ◇ Why something was not done.
 
-use crate::raft::ProposeError;
+use crate::raft::{MembershipError, ProposeError};
 use crate::secrets::KeyringError;
 use crate::state::Refusal;
 use crate::sys::report::Kind;
@@ -29,6 +29,9 @@ pub enum ServerError {
     /// The servers could not agree on it.
     #[error(transparent)]
     Propose(ProposeError),
+    /// They could not agree on who they are.
+    #[error(transparent)]
+    Members(MembershipError),
     /// This server does not lead, and only the leader can.
     #[error("No cluster leader")]
     NoLeader,
@@ -44,6 +47,7 @@ impl ServerError {
             Self::Denied(_) => Kind::Denied,
             Self::Keyring(error) => error.kind(),
             Self::Propose(error) => error.kind(),
+            Self::Members(error) => error.kind(),
             Self::NoLeader => Kind::Unavailable,
         }
     }

@@ -269,3 +269,13 @@ pub(super) fn version_key(job: &Job) -> VersionKey {
 pub(super) fn parent_key(job: &Job) -> Option<JobKey> {
     (!job.parent_id.is_empty()).then(|| JobKey::new(job.namespace.as_str(), job.parent_id.as_str()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_plain_table_has_its_place() {
+        assert_eq!(Table::ALL.into_iter().filter_map(Table::rows).count(), RowTable::COUNT);
+    }
+}

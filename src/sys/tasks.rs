@@ -74,7 +74,8 @@ pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Goes on after the tasks that are ready now. [`tokio::task::yield_now`] would also wait for all that those wake.
+/// Goes on after the tasks that are ready now. [`tokio::task::yield_now`] would also wait for all that those wake. Tokio does
+/// not promise this order: nothing but speed may depend on it.
 pub async fn after_the_ready() {
     let mut has_waited = false;
     let turn = |cx: &mut Context<'_>| {

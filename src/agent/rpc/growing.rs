@@ -75,7 +75,11 @@ impl Growing {
 
     async fn change(&self, voters: BTreeSet<u64>) -> Result<(), LocalError> {
         let done = self.founding.raft().change_members(MemberChange::Voters(voters)).await;
-        done.map_err(|error| away(&format!("{error}; run it again, it goes on")))
+        done.map_err(|error| {
+            away(&format!(
+                "it may still take effect, and goes on when this command is run again: {error}"
+            ))
+        })
     }
 
     /// Takes out those without a vote at whose address a voter is: they lost their disk, and are others since. Only when all voters

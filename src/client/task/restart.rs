@@ -104,6 +104,8 @@ impl Tracker {
                 Verdict::Fail(NO_RESTARTS.to_owned())
             };
         }
+        // An agent before this one may have begun with a clock that was set back since.
+        self.window_start = self.window_start.min(now);
         if self.window_start == Steady::default() || now > self.window_start.plus(policy.interval) {
             self.count = 0;
             self.window_start = now;
@@ -176,6 +178,15 @@ mod tests {
             )
         );
         assert!(restarts(&end(161)));
+    }
+
+    #[test]
+    fn a_window_that_began_in_the_future_is_no_longer_for_it() {
+        let mut tracker = Tracker { count: 1, window_start: at(3700) };
+        assert_eq!(
+            tracker.decide(&policy(1, "delay"), OnSuccess::Restart, Ending::Failed, at(100), 0),
+            Verdict::Restart { reason: DELAYED, delay: Nanos::from_secs(60) }
+        );
     }
 
     #[test]

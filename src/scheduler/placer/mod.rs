@@ -351,7 +351,7 @@ impl<'a> Placer<'a> {
     ) -> Vec<Candidate> {
         let limit = self.groups[group].limit;
         let most = limit.min(self.nodes.len());
-        self.work.reserve(most);
+        self.work.reserve(most.saturating_sub(self.work.len()));
         let (mut found, mut set_aside) = (Vec::with_capacity(most), Vec::new());
         for _ in 0..self.walk.len() {
             if found.len() >= limit {

@@ -98,7 +98,7 @@ impl Server {
         }
         let removed =
             self.raft().change_members(MemberChange::Remove(BTreeSet::from([server.id]))).await;
-        removed.map_err(|error| ServerError::Conflict(error.to_string()))
+        removed.map_err(ServerError::Members)
     }
 
     /// Lets another lead before this server stops, so that nobody waits for an election: the one that has come furthest. Has no

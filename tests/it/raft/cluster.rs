@@ -23,6 +23,7 @@ impl Three {
         for name in ["b", "c"] {
             let other = net.start(name, dir.path(), Bootstrap::Wait).await;
             first.change_members(MemberChange::TakeIn(other.id(), member(name))).await.unwrap();
+            reaches(&other, first.state().index()).await;
             voters.insert(other.id());
             servers.insert(other.id(), other);
         }

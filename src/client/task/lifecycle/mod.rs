@@ -480,7 +480,7 @@ impl Lifecycle {
 
     fn send_signal(&mut self, now: Moment) -> Vec<Action> {
         if let Some(asked) = self.asked.take() {
-            let force_at = asked.plus(self.terms.kill_timeout);
+            let force_at = asked.min(now.time).plus(self.terms.kill_timeout);
             self.state = State::Stopping { force_at };
             return vec![Action::WakeAt(force_at)];
         }
