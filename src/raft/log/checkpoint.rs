@@ -1,23 +1,31 @@
 //! Copies the write-ahead log of `raft.db` into the file from a thread of its own, so that commits go on. What came
-//! meanwhile the writer copies itself, which is little: then the log starts again at its beginning and never grows.
+//! meanwhile the writer copies itself, which is little: then the log starts again at its beginning.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
+use std::time::{Duration, Instant};
 
 use super::file::LogFile;
 use super::{LogError, lock};
+use crate::sys::clock;
 
 /// After about how many pages the write-ahead log is copied: half of what there is room for ([`super::file`]).
 const EVERY_PAGES: u64 = 400;
+/// Each copy holds commits up for several syncs. In a burst it waits so long after the last one …
+const REST: Duration = Duration::from_millis(100);
+/// … or for so many pages: the file grows once, by less than is kept free on its disk.
+const MOST_PAGES: u64 = 1400;
 
 #[derive(Debug)]
 pub(super) struct Checkpointer {
     shared: Arc<Shared>,
+    /// When the last copy was ordered, and how many pages came since.
+    ordered: Instant,
+    pages: u64,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    pages: AtomicU64,
     is_behind: AtomicBool,
     order: Mutex<Order>,
     changed: Condvar,
@@ -42,14 +50,15 @@ impl Checkpointer {
                 .spawn(move || own.work(&file))
                 .map_err(|source| LogError::Thread { source })?,
         );
-        Ok(Self { shared })
+        Ok(Self { shared, ordered: clock::monotonic(), pages: 0 })
     }
 
     /// Tells that the write-ahead log grew by about so many pages.
-    pub(super) fn grew(&self, pages: u64) {
-        let before = self.shared.pages.fetch_add(pages, Ordering::Relaxed);
-        if before + pages >= EVERY_PAGES {
-            self.shared.pages.store(0, Ordering::Relaxed);
+    pub(super) fn grew(&mut self, pages: u64) {
+        self.pages += pages;
+        let due = if self.ordered.elapsed() < REST { MOST_PAGES } else { EVERY_PAGES };
+        if self.pages >= due {
+            (self.ordered, self.pages) = (clock::monotonic(), 0);
             self.order(Order::Copy);
         }
     }

@@ -251,7 +251,7 @@ impl Desk {
         Some(committed)
     }
 
-    fn tell(&self, waiting: Waiting, written: &rusqlite::Result<()>) {
+    fn tell(&mut self, waiting: Waiting, written: &rusqlite::Result<()>) {
         let result = || match written {
             Ok(()) => Ok(()),
             Err(error) => Err(io::Error::other(format!("raft.db: {error}"))),
