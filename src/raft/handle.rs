@@ -28,7 +28,7 @@ use super::proposer::{self, Proposal};
 use super::recovery;
 use super::room::Room;
 use super::stats::RaftStats;
-use super::types::{Answers, Batch, Member, Openraft};
+use super::types::{Member, Openraft};
 use crate::model::{Index, Timestamp, compact};
 use crate::state::disk::Disk;
 use crate::state::{Command, Intent, Reply, State, Watch};
@@ -370,13 +370,9 @@ impl RaftHandle {
         // With nothing under way, a way past the proposer saves two wake-ups.
         let direct = Direct::enter(&self.inner.direct);
         if direct.is_alone {
-            let texts: Vec<String> = text.into_iter().collect();
-            let batch = Batch::new(vec![command], &texts);
             // Boxed: its kilobytes would be moved about with every proposal.
-            let Answers(answers) = Box::pin(proposer::write(&self.inner.desk.raft, batch)).await?;
-            return answers.into_iter().next().ok_or_else(|| {
-                ProposeError::Stopped("a command was applied without a reply".to_owned())
-            });
+            let desk = &self.inner.desk;
+            return Box::pin(proposer::alone(&desk.raft, &desk.watch, command, text)).await;
         }
         let (answer, answered) = oneshot::channel();
         let proposal = Proposal { command, text, answer };

@@ -7,11 +7,13 @@ use futures::{Stream, StreamExt as _};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
+use super::effects::{Answers, Effects};
 use super::forms::{PlacedCircle, Position};
 use super::keeper::{APPLIED, Facts, Keeper, MEMBERSHIP};
-use super::types::{Answers, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
+use super::types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types, Work};
 use crate::state::disk::Loaded;
-use crate::state::{Change, Command, EventBatch, State, Watch, apply};
+use crate::state::{State, Watch};
+use crate::sys::tasks::after_the_ready;
 
 /// Entries that are applied together and published once.
 const TOGETHER: usize = 256;
@@ -80,20 +82,8 @@ impl Machine {
         })
     }
 
-    fn apply_batch(&mut self, commands: Vec<Command>, done: &mut Done) -> Answers {
-        let answers = commands.into_iter().map(|command| {
-            let index = self.state.index().saturating_add(1);
-            let applied = apply(&mut self.state, &command, index);
-            done.is_replaced |= applied.is_replaced;
-            done.changes.extend(applied.changes);
-            done.batches.push(EventBatch { index, events: applied.events });
-            (self.state.index(), applied.reply)
-        });
-        Answers(answers.collect())
-    }
-
     /// Shows everybody what was applied, before those who proposed it are told.
-    fn publish(&self, applied: Option<LogId>, membership: Option<StoredMembership>, done: Done) {
+    fn publish(&self, applied: Option<LogId>, membership: Option<StoredMembership>, done: Effects) {
         let state = Arc::new(self.state.clone());
         let facts = {
             let mut place = lock(&self.place);
@@ -119,15 +109,6 @@ impl Machine {
     }
 }
 
-/// What a few entries changed.
-#[derive(Default)]
-struct Done {
-    changes: Vec<Change>,
-    batches: Vec<EventBatch>,
-    /// Whether a snapshot took the place of all rows.
-    is_replaced: bool,
-}
-
 impl RaftStateMachine<Types> for Machine {
     type SnapshotData = Arc<State>;
     type SnapshotBuilder = Builder;
@@ -143,16 +124,23 @@ impl RaftStateMachine<Types> for Machine {
     {
         let mut entries = entries.ready_chunks(TOGETHER);
         while let Some(chunk) = entries.next().await {
-            let mut done = Done::default();
+            let mut done = Effects::default();
             let mut answered: Vec<(ApplyResponder<Types>, Answers)> = Vec::new();
-            let (mut last, mut membership) = (None, None);
+            let (mut last, mut membership, mut outdated) = (None, None, None);
             for entry in chunk {
                 let (entry, responder) = entry?;
                 last = Some(entry.log_id);
                 let answers = match entry.payload {
                     EntryPayload::Blank => Answers::default(),
                     EntryPayload::Normal(batch) => {
-                        self.apply_batch(batch.take_commands()?, &mut done)
+                        match batch.take(|ahead| ahead.holds(&lock(&self.place).state, &done))? {
+                            Work::Due(commands) => done.apply(&mut self.state, commands),
+                            Work::Ahead(ahead) => {
+                                (self.state, done) = (ahead.state, ahead.effects);
+                                outdated = Some(ahead.base);
+                                ahead.answers
+                            }
+                        }
                     }
                     EntryPayload::Membership(circle) => {
                         membership = Some(StoredMembership::new(last, circle));
@@ -164,6 +152,10 @@ impl RaftStateMachine<Types> for Machine {
             self.publish(last, membership, done);
             for (responder, answers) in answered {
                 responder.send(answers);
+            }
+            if outdated.is_some() {
+                // A lone writer has its answer before the state of before is freed.
+                after_the_ready().await;
             }
         }
         Ok(())
@@ -226,5 +218,57 @@ impl RaftSnapshotBuilder<Types> for Builder {
         }
         lock(&self.place).has_snapshot = true;
         Ok(Snapshot { meta: self.taken.meta(), snapshot: Arc::clone(&self.taken.state) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Timestamp, compact};
+    use crate::raft::types::{Batch, Entry};
+    use crate::state::{Command, Intent};
+
+    /// A batch that names the cluster, applied ahead to what is published now. Only a cluster's first name counts.
+    fn naming(name: &str, watch: &Watch) -> Batch {
+        let command = Command { time: Timestamp(1), intent: Intent::SetClusterId(name.into()) };
+        let text = compact::text(&command).unwrap();
+        let batch = Batch::new(vec![command], &[text]);
+        batch.speculate(watch.state());
+        batch
+    }
+
+    async fn commit(machine: &mut Machine, batches: &[Batch]) {
+        let log_id = Position { term: 1, node: 1, index: 1 }.into();
+        let entry = |batch: &Batch| Entry { log_id, payload: EntryPayload::Normal(batch.clone()) };
+        let entries: Vec<_> = batches.iter().map(|batch| Ok((entry(batch), None))).collect();
+        machine.apply(futures::stream::iter(entries)).await.unwrap();
+    }
+
+    fn seen(watch: &Watch) -> (u64, Option<String>) {
+        (watch.state().index(), watch.state().cluster_id().map(ToString::to_string))
+    }
+
+    #[tokio::test]
+    async fn a_speculation_that_is_overtaken_is_applied_anew() {
+        for together in [1, 2] {
+            let watch = Watch::new(Arc::default());
+            let mut machine = Machine::in_memory(watch.clone());
+            let batches = [naming("first", &watch), naming("second", &watch)];
+            assert_eq!(seen(&watch), (0, None), "nothing is committed yet");
+            for chunk in batches.chunks(together) {
+                commit(&mut machine, chunk).await;
+            }
+            assert_eq!(seen(&watch), (2, Some("first".to_owned())), "{together} at a time");
+        }
+    }
+
+    #[test]
+    fn a_speculation_holds_only_for_its_own_snapshot() {
+        let watch = Watch::new(Arc::default());
+        let after = |state: Arc<State>| {
+            naming("any", &watch).take(|ahead| ahead.holds(&state, &Effects::default())).unwrap()
+        };
+        assert!(matches!(after(watch.state()), Work::Ahead(_)));
+        assert!(matches!(after(Arc::default()), Work::Due(commands) if commands.len() == 1));
     }
 }

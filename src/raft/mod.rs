@@ -17,6 +17,7 @@
 //!   its versions.
 //! - `log/`: the log in memory and in `raft.db`; one writer thread, group commit, checkpoints beside it.
 //! - `machine.rs`: the replicated state machine; `keeper.rs`: writes changed rows to `state.db` behind it.
+//! - `effects.rs`: what an entry changes; for a lone writer it is worked out while the disk syncs.
 //! - `net/`: calls to other servers, and the answers to theirs.
 //! - `proposer.rs`: many commands that wait become one entry of the log.
 //! - `leadership.rs`: who leads, told only once the leader has caught up with its own log.
@@ -28,6 +29,7 @@
 //! entries that carry none. It goes on rising when a snapshot is carried to another cluster.
 
 mod config;
+mod effects;
 mod error;
 mod forms;
 pub mod growth;

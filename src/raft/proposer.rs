@@ -11,11 +11,12 @@ use futures::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
+use super::effects::Answers;
 use super::error::ProposeError;
 use super::leadership::Peer;
-use super::types::{Answers, Batch, Openraft, Types};
+use super::types::{Batch, Openraft, Types};
 use crate::model::Index;
-use crate::state::{Command, Reply};
+use crate::state::{Command, Reply, Watch};
 use crate::sys::clock;
 use crate::sys::tasks::{Stop, after_the_ready};
 
@@ -133,9 +134,30 @@ async fn propose(raft: &Openraft, batch: Batch, answers: Vec<oneshot::Sender<Ans
     count
 }
 
+/// Has one command agreed on while no other is under way, and applies it ahead while it is written.
+pub(super) async fn alone(
+    raft: &Openraft,
+    watch: &Watch,
+    command: Command,
+    text: Option<String>,
+) -> Answer {
+    let batch = Batch::new(vec![command], text.as_slice());
+    let ahead = async {
+        // Without a text there is no disk to wait for.
+        if text.is_some() {
+            // First openraft hands it to the log's writer.
+            tokio::task::yield_now().await;
+            batch.speculate(watch.state());
+        }
+    };
+    let (written, ()) = futures::join!(write(raft, batch.clone()), ahead);
+    let no_reply = || ProposeError::Stopped("a command was applied without a reply".to_owned());
+    written?.0.pop().ok_or_else(no_reply)
+}
+
 /// Has it agreed on. While the others are slow to answer nothing is taken into the log, and it is tried again: a disk may
 /// stand still for a second.
-pub(super) async fn write(raft: &Openraft, batch: Batch) -> Result<Answers, ProposeError> {
+async fn write(raft: &Openraft, batch: Batch) -> Result<Answers, ProposeError> {
     let deadline = clock::monotonic() + PATIENCE;
     loop {
         let refused = match raft.client_write(batch.clone()).await {

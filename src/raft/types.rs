@@ -1,15 +1,15 @@
 //! What openraft is told of us: our commands, our answers, our servers.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::type_config::alias::{
     EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::model::Index;
-use crate::state::{Command, Reply, State};
+use super::effects::{Answers, Speculation};
+use crate::state::{Command, State};
 
 openraft::declare_raft_types!(
     pub Types: D = Batch, R = Answers, NodeId = u64, Node = Member
@@ -47,8 +47,16 @@ pub struct Batch(Arc<Inner>);
 
 struct Inner {
     /// Until they are applied. The log and the other servers need only the text.
-    commands: Mutex<Option<Vec<Command>>>,
+    work: Mutex<Option<Work>>,
     text: String,
+}
+
+/// What a batch has for the state machine.
+pub(super) enum Work {
+    /// Commands to apply.
+    Due(Vec<Command>),
+    /// What they did to a copy.
+    Ahead(Box<Speculation>),
 }
 
 impl Batch {
@@ -61,20 +69,44 @@ impl Batch {
             text.push_str(one);
         }
         text.push(']');
-        Self(Arc::new(Inner { commands: Mutex::new(Some(commands)), text }))
+        Self::of(commands, text)
     }
 
     /// A batch as the log has it.
     pub(super) fn parse(text: String) -> Result<Self, serde_json::Error> {
         let commands = commands_of(&text)?;
-        Ok(Self(Arc::new(Inner { commands: Mutex::new(Some(commands)), text })))
+        Ok(Self::of(commands, text))
     }
 
-    /// The commands, for the state machine: they are freed while the processor still has them at hand. A second time they are
-    /// read from the text; a log without texts ends with its state machine, and has no second time.
-    pub(super) fn take_commands(&self) -> Result<Vec<Command>, serde_json::Error> {
-        let kept = self.0.commands.lock().unwrap_or_else(PoisonError::into_inner).take();
-        kept.map_or_else(|| commands_of(self.text()), Ok)
+    fn of(commands: Vec<Command>, text: String) -> Self {
+        Self(Arc::new(Inner { work: Mutex::new(Some(Work::Due(commands))), text }))
+    }
+
+    fn work(&self) -> MutexGuard<'_, Option<Work>> {
+        self.0.work.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Applies the commands to a copy of `base`, unless the state machine has them already. One that asks meanwhile waits, for less
+    /// time than it would take itself. Only for a batch with texts: the commands are used up.
+    pub(super) fn speculate(&self, base: Arc<State>) {
+        let mut work = self.work();
+        if let Some(Work::Due(commands)) = work.take() {
+            *work = Some(Work::Ahead(Box::new(Speculation::new(base, commands))));
+        }
+    }
+
+    /// For the state machine: the speculation if it `holds`, else the commands. They are freed while the processor still has them
+    /// at hand. A second time they are read from the text; a log without texts ends with its state machine, and has no second time.
+    pub(super) fn take(
+        &self,
+        holds: impl FnOnce(&Speculation) -> bool,
+    ) -> Result<Work, serde_json::Error> {
+        let kept = self.work().take();
+        match kept {
+            Some(Work::Due(commands)) => Ok(Work::Due(commands)),
+            Some(Work::Ahead(speculation)) if holds(&speculation) => Ok(Work::Ahead(speculation)),
+            Some(Work::Ahead(_)) | None => commands_of(self.text()).map(Work::Due),
+        }
     }
 
     /// The text in the log: an array of commands.
@@ -99,7 +131,3 @@ impl fmt::Display for Batch {
         write!(f, "commands of {} bytes", self.0.text.len())
     }
 }
-
-/// What became of each command of a batch, and the state's index afterwards.
-#[derive(Debug, Clone, Default)]
-pub struct Answers(pub(super) Vec<(Index, Reply)>);
