@@ -220,8 +220,10 @@ fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
     let begun = monotonic();
     let ms = together(clients, |client| {
         let (mut wire, mut ms, mut last) = (agent.wire(), Vec::new(), String::new());
+        // The clients take their time from the agent's processors: the job is written once.
+        let pattern = job(&format!("bench-{serial}-{client}-#"));
         while begun.elapsed() < LIMIT {
-            let body = job(&format!("bench-{serial}-{client}-{}", ms.len()));
+            let body = pattern.replace('#', &ms.len().to_string());
             let one = monotonic();
             last = submit(&mut wire, &body);
             ms.push(millis(one.elapsed()));

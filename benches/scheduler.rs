@@ -117,7 +117,7 @@ fn job(count: i64, ports: bool, spread: bool) -> Job {
         priority: 50,
         datacenters: vec!["*".into()],
         node_pool: "default".into(),
-        task_groups: vec![group],
+        task_groups: vec![group].into(),
         ..Job::default()
     }
 }

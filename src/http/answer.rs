@@ -1,7 +1,7 @@
 //! ◇ An answer: JSON with Nomad's headers.
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use serde::Serialize;
 use serde_json::Value;
@@ -13,12 +13,20 @@ use super::query::Query;
 use crate::model::Index;
 use crate::sys::report::Kind;
 
+const INDEX: HeaderName = HeaderName::from_static("x-nomad-index");
+const LAST_CONTACT: HeaderName = HeaderName::from_static("x-nomad-lastcontact");
+const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-nomad-knownleader");
+
 /// What a route returns.
 pub(super) type Answer = Result<Response, HttpError>;
 
 /// JSON without an index: of the agent, not of the state.
 pub(super) fn plain<T: Serialize>(query: &Query, value: &T) -> Answer {
-    Ok(([(header::CONTENT_TYPE, "application/json")], json(query, value)?).into_response())
+    let mut response = Response::new(Body::from(json(query, value)?));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(response)
 }
 
 /// JSON of the state, with the index a client may wait from.
@@ -61,7 +69,7 @@ pub(super) fn stale(headers: &mut HeaderMap, contact: Contact) {
     if let Some(last) = headers.get_mut("X-Nomad-LastContact") {
         *last = HeaderValue::from(u64::try_from(contact.last.as_millis()).unwrap_or(u64::MAX));
         let known = if contact.is_leader_known { "true" } else { "false" };
-        headers.insert("X-Nomad-KnownLeader", HeaderValue::from_static(known));
+        headers.insert(KNOWN_LEADER, HeaderValue::from_static(known));
     }
 }
 
@@ -73,9 +81,9 @@ pub(super) fn troubled(headers: &mut HeaderMap, trouble: &str) {
 }
 
 fn state_headers(headers: &mut HeaderMap, index: Index) {
-    headers.insert("X-Nomad-Index", HeaderValue::from(index));
-    headers.insert("X-Nomad-LastContact", HeaderValue::from_static("0"));
-    headers.insert("X-Nomad-KnownLeader", HeaderValue::from_static("true"));
+    headers.insert(INDEX, HeaderValue::from(index));
+    headers.insert(LAST_CONTACT, HeaderValue::from_static("0"));
+    headers.insert(KNOWN_LEADER, HeaderValue::from_static("true"));
 }
 
 fn json<T: Serialize>(query: &Query, value: &T) -> Result<Vec<u8>, HttpError> {

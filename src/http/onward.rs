@@ -185,6 +185,9 @@ pub(super) async fn elsewhere(
     let mut deadline = clock::monotonic() + HOLD;
     loop {
         let (whom, asked) = (whom(cx, request, subject), clock::monotonic());
+        if whom.is_none() && knows_best(cx, subject).await {
+            return Ok(None);
+        }
         let is_node = matches!(whom, Some(Whom::Node(_)));
         let mut passed = request.clone().map(Body::from);
         if is_node {
@@ -201,7 +204,6 @@ pub(super) async fn elsewhere(
                 Err(Unanswered { is_lost: true, ..Unanswered::unsent(text) })
             }
             Some(whom) => ask(cx, whom, passed).await,
-            None if knows_best(cx, subject).await => return Ok(None),
             // It led a moment ago, and is about to learn who does now.
             None => Err(Unanswered::unsent(NO_LEADER)),
         };

@@ -124,8 +124,8 @@ pub fn text<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
 
 struct Writer {
     out: String,
-    /// What opens a field that may be left out, and its name: written only once its value turns out to be something.
-    name: Option<(&'static str, &'static str)>,
+    /// Whether a field that may be left out is the first, and its name: written only once its value turns out to be something.
+    name: Option<(bool, &'static str)>,
 }
 
 /// Whether the value is nothing.
@@ -134,8 +134,11 @@ type Outcome = Result<bool, Error>;
 impl Writer {
     /// Writes the name that waits for its value.
     fn begin(&mut self) {
-        if let Some((open, name)) = self.name.take() {
-            self.out.push_str(open);
+        if let Some((is_first, name)) = self.name.take() {
+            if !is_first {
+                self.out.push(',');
+            }
+            self.out.push('"');
             self.out.push_str(name);
             self.out.push_str("\":");
         }
@@ -372,7 +375,7 @@ impl Parts<'_> {
     /// Returns where it begins. Apart from [`Parts::field`], which is compiled for each type.
     fn open_field(&mut self, key: &'static str) -> usize {
         let before = self.writer.out.len();
-        self.writer.name = Some((if self.is_empty { "\"" } else { ",\"" }, key));
+        self.writer.name = Some((self.is_empty, key));
         if self.sparse == Sparse::No {
             self.writer.begin();
         }

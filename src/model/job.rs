@@ -11,6 +11,7 @@ use super::go;
 use super::group::TaskGroup;
 use super::id::JobKey;
 use super::policy::{ParameterizedJobConfig, PeriodicConfig, UpdateStrategy};
+use super::shared::SharedVec;
 use super::time::Timestamp;
 
 /// A job, validated and with every default filled in.
@@ -55,7 +56,7 @@ pub struct Job {
     pub spreads: Vec<Spread>,
     /// Its groups, in the order of the job file.
     #[serde(with = "go")]
-    pub task_groups: Vec<TaskGroup>,
+    pub task_groups: SharedVec<TaskGroup>,
     /// Nomad: the job-level strategy stays visible beside the groups' own; only the groups' have effect.
     pub update: UpdateStrategy,
     /// Enterprise; kept as given.

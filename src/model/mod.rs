@@ -38,6 +38,7 @@ pub mod policy;
 pub mod resources;
 pub mod root_key;
 pub mod service;
+pub mod shared;
 pub mod snapshot;
 pub mod task;
 pub mod time;

@@ -192,8 +192,12 @@ mod tests {
     fn alloc(id: &str, node: &str, kind: JobType) -> Arc<Allocation> {
         let migrate = Some(MigrateStrategy { max_parallel: 1, ..MigrateStrategy::default() });
         let group = TaskGroup { name: "app".into(), migrate, ..TaskGroup::default() };
-        let job =
-            Job { id: kind.as_str().into(), kind, task_groups: vec![group], ..Job::default() };
+        let job = Job {
+            id: kind.as_str().into(),
+            kind,
+            task_groups: vec![group].into(),
+            ..Job::default()
+        };
         Arc::new(Allocation {
             id: id.into(),
             node_id: node.into(),

@@ -194,7 +194,7 @@ impl Job {
             constraints: list(self.constraints, Constraint::canonical),
             affinities: list(self.affinities, Affinity::canonical),
             spreads: list(self.spreads, Spread::canonical),
-            task_groups,
+            task_groups: task_groups.into(),
             update: legacy_update(kind, update),
             multiregion: self.multiregion.and_then(|m| serde_json::to_value(m).ok()),
             periodic: self.periodic.map(PeriodicConfig::canonical),

@@ -227,7 +227,7 @@ mod tests {
             networks: vec![network],
             ..TaskGroup::default()
         };
-        let job = Job { task_groups: vec![group], ..Job::default() };
+        let job = Job { task_groups: vec![group].into(), ..Job::default() };
         let mut alloc = Allocation {
             task_group: "web".to_owned(),
             job: Some(Arc::new(job)),

@@ -188,7 +188,7 @@ mod tests {
             tasks: vec![main],
             ..TaskGroup::default()
         };
-        let job = Job { id: "web".to_owned(), task_groups: vec![group], ..Job::default() };
+        let job = Job { id: "web".to_owned(), task_groups: vec![group].into(), ..Job::default() };
         let mut alloc = Allocation {
             id: "a1".into(),
             task_group: "app".to_owned(),

@@ -103,7 +103,7 @@ fn what_nobody_thought_of_is_for_management() {
 fn the_namespace_is_that_of_the_thing_and_not_what_somebody_says() {
     let task = Task { name: "t".into(), driver: "raw_exec".into(), ..Task::default() };
     let group = TaskGroup { name: "g".into(), tasks: vec![task], ..TaskGroup::default() };
-    let job = Noun { id: "j".into(), task_groups: vec![group], ..Noun::default() };
+    let job = Noun { id: "j".into(), task_groups: vec![group].into(), ..Noun::default() };
     let alloc = Allocation {
         id: "a".into(),
         namespace: "team".into(),

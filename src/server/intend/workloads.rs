@@ -217,7 +217,7 @@ mod tests {
             id: "web/dispatch-1".into(),
             parent_id: "web".into(),
             region: "global".into(),
-            task_groups: vec![group],
+            task_groups: vec![group].into(),
             ..Job::default()
         };
         let alloc = Allocation {

@@ -155,6 +155,10 @@ fn policies(job: &Job) -> BTreeMap<String, ScalingPolicy> {
 /// Gives the policies in a job their ids and targets. An id follows from what the policy is for, so that every server and
 /// every later version of the job finds the same.
 pub(super) fn identify(job: &mut Job) {
+    if policies(job).is_empty() {
+        // Its groups stay shared.
+        return;
+    }
     let (namespace, id) = (job.namespace.clone(), job.id.clone());
     let name = |policy: &mut ScalingPolicy, group: &str, task: &str| {
         let name = [&*namespace, &*id, group, task, &*policy.kind].join("\u{0}");

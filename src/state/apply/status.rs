@@ -45,11 +45,13 @@ fn derive(state: &State, job: &Job, remains: Remains) -> JobStatus {
     {
         return JobStatus::Running;
     }
-    if state.evals_by_job(&key).any(|eval| !eval.is_terminal()) {
-        return JobStatus::Pending;
-    }
+    let mut evals = state.evals_by_job(&key).peekable();
     let is_fresh = remains == Remains::Known
-        && state.evals_by_job(&key).next().is_none()
+        && evals.peek().is_none()
         && state.allocs_by_job(&key).next().is_none();
-    if is_fresh { JobStatus::Pending } else { JobStatus::Dead }
+    if is_fresh || evals.any(|eval| !eval.is_terminal()) {
+        JobStatus::Pending
+    } else {
+        JobStatus::Dead
+    }
 }

@@ -1,5 +1,6 @@
 //! How many allocations of a job, and how many of its children, are in which state.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::model::job::{ChildrenSummary, GroupSummary, JobSummary};
@@ -91,14 +92,14 @@ pub(super) fn set_queued(tx: &mut Transaction<'_>, eval: &Evaluation) {
         return;
     }
     let key = eval.job_key();
-    let Some(existing) = tx.state.job_summary(&key).cloned() else { return };
-    let mut summary = JobSummary::clone(&existing);
+    let Some(existing) = tx.state.job_summary(&key) else { return };
+    let mut summary = Cow::Borrowed(&**existing);
     for (name, queued) in &eval.queued_allocations {
-        if let Some(group) = summary.summary.get_mut(name) {
-            group.queued = *queued;
+        if summary.summary.get(name).is_some_and(|group| group.queued != *queued) {
+            summary.to_mut().summary.entry(name.clone()).or_default().queued = *queued;
         }
     }
-    if summary != *existing {
+    if let Cow::Owned(summary) = summary {
         tx.put_summary(&key, summary);
     }
 }

@@ -349,7 +349,7 @@ pub(super) fn alloc(id: &str, kind: JobType, tasks: Vec<Task>) -> Allocation {
         name: "web".to_owned(),
         namespace: "default".to_owned(),
         kind,
-        task_groups: vec![group],
+        task_groups: vec![group].into(),
         ..Job::default()
     };
     Allocation {

@@ -81,7 +81,7 @@ pub(crate) fn job(id: &str, kind: JobType, groups: Vec<TaskGroup>) -> Job {
         priority: 50,
         datacenters: vec!["*".into()],
         node_pool: "default".into(),
-        task_groups: groups,
+        task_groups: groups.into(),
         ..Job::default()
     }
 }

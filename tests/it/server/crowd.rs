@@ -77,7 +77,7 @@ pub(crate) fn job(id: &str, kind: JobType, count: i64, memory: i64) -> Job {
         priority: 50,
         datacenters: vec!["*".into()],
         node_pool: "default".into(),
-        task_groups: vec![group],
+        task_groups: vec![group].into(),
         ..Job::default()
     }
 }

@@ -126,7 +126,8 @@ fn job(id: &str) -> Job {
             count: 1,
             tasks: vec![Task { name: "main".into(), ..Task::default() }],
             ..TaskGroup::default()
-        }],
+        }]
+        .into(),
         ..Job::default()
     }
 }
