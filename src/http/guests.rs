@@ -16,6 +16,8 @@ use tokio::time::Instant;
 const MOST: usize = 2048;
 /// … and those that one machine elsewhere may have of them. Nomad: 100, which a proxy in front of it soon needs.
 const MOST_OF_ONE: usize = 256;
+/// So many are no crowd.
+const FEW: usize = 2;
 
 /// How long a connection is kept on which nothing is asked.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +58,13 @@ impl Guests {
     /// A place, once there is one.
     pub(super) async fn place(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.places).acquire_owned().await.ok()
+    }
+
+    /// Whether the newest is answered by spare workers. A few are answered soonest where the log is; of a crowd a quarter stays there,
+    /// since those workers also apply what all of them write.
+    pub(super) fn is_overflow(&self) -> bool {
+        let count = MOST - self.places.available_permits();
+        count > FEW && !count.is_multiple_of(4)
     }
 
     /// Takes whoever came from there; nothing when too many have.

@@ -52,6 +52,11 @@ pub trait Listener: Send + Sync + 'static {
     /// The next one.
     fn next(&self) -> impl Future<Output = std::io::Result<Self::Stream>> + Send;
 
+    /// The connection, watched by the runtime that calls this. One that stays with the listener's is only served a little later.
+    fn adopt(stream: Self::Stream) -> std::io::Result<Self::Stream> {
+        Ok(stream)
+    }
+
     /// Marks the requests that come over it, for those who want to know from where.
     fn mark(_stream: &Self::Stream) -> Extensions {
         Extensions::new()
@@ -66,6 +71,10 @@ impl Listener for TcpListener {
         // Small answers must not wait for an acknowledgement; failing to set it only costs time.
         stream.set_nodelay(true).unwrap_or_default();
         Ok(stream)
+    }
+
+    fn adopt(stream: TcpStream) -> std::io::Result<TcpStream> {
+        TcpStream::from_std(stream.into_std()?)
     }
 
     fn mark(stream: &TcpStream) -> Extensions {
@@ -122,11 +131,19 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
             });
             continue;
         };
-        let answered = attend(stream, marks, router.clone(), patience, connections.stop_token());
-        connections.spawn("connection", async move {
-            answered.await;
+        let (router, stop) = (router.clone(), connections.stop_token());
+        let visit = async move {
+            match L::adopt(stream) {
+                Ok(stream) => attend(stream, marks, router, patience, stop).await,
+                Err(error) => tracing::warn!(%error, "a connection to the API cannot be watched"),
+            }
             drop(guest);
-        });
+        };
+        if guests.is_overflow() {
+            connections.spawn_beside("connection", visit);
+        } else {
+            connections.spawn("connection", visit);
+        }
     }
     if !connections.shutdown(GRACE).await {
         tracing::info!("some HTTP connections were still open at the end");
@@ -207,6 +224,34 @@ mod tests {
         let spoke_http2 = heard("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", patience);
         let (nothing, _) = futures::join!(futures::future::join_all(heard_nothing), spoke_http2);
         assert_eq!(nothing, [""; 3]);
+    }
+
+    #[tokio::test]
+    async fn a_crowd_is_answered_by_spare_workers_too() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let own = std::thread::current().id();
+        let place =
+            move || async move { if std::thread::current().id() == own { "." } else { "!" } };
+        let tasks = Tasks::new("test", &Stop::new());
+        tasks.spawn("http", serve(listener, Router::new().fallback(place), tasks.stop_token()));
+        let (mut crowd, mut places) = (Vec::new(), String::new());
+        for _ in 0..5 {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap());
+            }
+            places.push(stream.read_u8().await.unwrap().into());
+            crowd.push(stream);
+        }
+        let has_spare = std::thread::available_parallelism().unwrap().get() > 1;
+        assert_eq!(places, if has_spare { "..!.!" } else { "....." });
+        assert!(tasks.shutdown(LONG).await);
+        for mut stream in crowd {
+            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "it ends with the listener");
+        }
     }
 
     #[tokio::test]

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -57,6 +57,13 @@ pub fn runtime() -> io::Result<Runtime> {
     let workers = (processors / 2).clamp(1, WORKERS);
     Builder::new_multi_thread().worker_threads(workers).enable_all().build()
 }
+
+/// Workers for the other half of the processors, made when they are first wanted and kept until the process ends. As a runtime of
+/// their own they are not woken to take over tasks of the first. None without such processors, or descriptors.
+static SPARE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+    std::thread::available_parallelism().ok().filter(|processors| processors.get() > 1)?;
+    runtime().inspect_err(|error| tracing::warn!(%error, "no spare workers can be started")).ok()
+});
 
 /// Does what waits for a disk where nobody else waits for it: the runtime has few workers, and all timers are theirs.
 pub async fn blocking<T: Send + 'static>(
@@ -127,6 +134,15 @@ impl Tasks {
             }
         };
         drop(self.tracker.spawn(guarded.instrument(span)));
+    }
+
+    /// As [`Tasks::spawn`], on the processors that [`runtime`] leaves alone: for when there is much to do side by side.
+    pub fn spawn_beside<F>(&self, name: &str, future: F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let _there = SPARE.as_ref().map(Runtime::enter);
+        self.spawn(name, future);
     }
 
     /// Runs `future` where it is awaited. If whoever awaits it gives up, the rest runs on as a task of this owner until it ends
