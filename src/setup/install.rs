@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::plan::{BINARY, CONFIG, CONFIG_DIR, DATA, Found, Goal, PACKAGED, Step, UNIT};
+use super::plan::{BINARY, CONFIG, CONFIG_DIR, DATA, Found, Goal, PACKAGED, RULES, Step, UNIT};
 use crate::agent;
 use crate::sys::command::command;
 use crate::sys::fs::write_atomic;
@@ -31,6 +31,7 @@ pub fn look(goal: &Goal) -> anyhow::Result<Found> {
         same_binary: installed.is_some() && installed == fs::read(&own).ok(),
         any_binary: installed.is_some(),
         unit: fs::read_to_string(UNIT).ok(),
+        rules: fs::read_to_string(RULES).ok(),
         config: fs::read_to_string(CONFIG).ok(),
         enabled: systemctl(&["is-enabled", "--quiet", "stead"]).is_ok(),
         active: systemctl(&["is-active", "--quiet", "stead"]).is_ok(),

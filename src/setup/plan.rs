@@ -10,6 +10,8 @@ pub const BINARY: &str = "/usr/local/bin/stead";
 pub const PACKAGED: &str = "/usr/bin/stead";
 /// The service.
 pub const UNIT: &str = "/etc/systemd/system/stead.service";
+/// What udev does about the links of allocations.
+pub const RULES: &str = "/etc/udev/rules.d/99-zz-stead.rules";
 /// The configuration's directory; every `.hcl` and `.json` in it counts.
 pub const CONFIG_DIR: &str = "/etc/stead";
 /// The file in it that people begin with.
@@ -21,6 +23,8 @@ pub const TOKEN: &str = "/var/lib/stead/join-token";
 
 /// The service's text.
 pub const UNIT_TEXT: &str = include_str!("../../systemd/stead.service");
+/// The text of the rules.
+const RULES_TEXT: &str = include_str!("../../systemd/99-zz-stead.rules");
 /// The configuration to begin with.
 pub const CONFIG_TEXT: &str = include_str!("../../systemd/stead.hcl");
 
@@ -105,6 +109,8 @@ pub struct Found {
     pub any_binary: bool,
     /// The unit's text.
     pub unit: Option<String>,
+    /// The text of the rules for udev.
+    pub rules: Option<String>,
     /// The configuration's text.
     pub config: Option<String>,
     /// Whether the agent starts with the machine.
@@ -187,6 +193,10 @@ fn install(found: &Found, steps: &mut Vec<Step>) {
     if !found.same_binary {
         steps.push(Step::Copy(BINARY));
     }
+    if found.rules.as_deref() != Some(RULES_TEXT) {
+        // udev notices by itself.
+        steps.push(Step::Write { path: RULES, text: RULES_TEXT.into(), mode: 0o644 });
+    }
     if found.unit.as_deref() != Some(UNIT_TEXT) {
         steps.push(Step::Write { path: UNIT, text: UNIT_TEXT.into(), mode: 0o644 });
         steps.push(Step::Systemctl(&["daemon-reload"]));
@@ -216,6 +226,9 @@ fn remove(found: &Found, purge: bool) -> Vec<Step> {
         steps.push(Step::Delete(UNIT));
         steps.push(Step::Systemctl(&["daemon-reload"]));
     }
+    if found.rules.is_some() {
+        steps.push(Step::Delete(RULES));
+    }
     if found.any_binary {
         steps.push(Step::Delete(BINARY));
     }
@@ -236,6 +249,7 @@ mod tests {
         Found {
             same_binary: true,
             any_binary: true,
+            rules: Some(RULES_TEXT.to_owned()),
             unit: Some(UNIT_TEXT.to_owned()),
             config: Some(CONFIG_TEXT.to_owned()),
             enabled: true,
@@ -311,6 +325,7 @@ mod tests {
             [
                 "write /etc/stead/stead.hcl (mode 0640)",
                 "copy this program to /usr/local/bin/stead",
+                "write /etc/udev/rules.d/99-zz-stead.rules (mode 0644)",
                 "write /etc/systemd/system/stead.service (mode 0644)",
                 "systemctl daemon-reload",
                 "systemctl enable stead",

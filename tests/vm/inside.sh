@@ -53,6 +53,7 @@ until_ok "the node is ready" sh -c 'test -n "$(stead node status -quiet -filter 
 ok "stead job run" stead job run -detach /srv/jobs.hcl
 until_ok "the container answers on its published port" curl -sf http://127.0.0.1:8080/
 grep -q "served inside the machine" /run/out || { say "FAILED: another page"; failed=1; }
+ok "its link is no device of systemd's" sh -c 'udevadm settle && ls -d /sys/class/net/vs* && ! systemctl -t device --state=active | grep net-vs'
 web=$(alloc web)
 until_ok "all that should run runs" sh -c '[ "$(stead operator api /v1/allocations | grep -o "\"ClientStatus\":\"running\"" | wc -l)" = 3 ]'
 
@@ -130,7 +131,7 @@ ok "another job" stead job run -detach /srv/jobs.hcl
 until_ok "it runs" pgrep -f '[s]leep 100000'
 ok "stead setup -remove" /srv/stead setup -remove -yes
 ok "no task is left" sh -c '! pgrep -f "[s]leep 100000|[h]ttpd -f|[s]tead-shim"'
-ok "nor program and service" sh -c '[ ! -e /usr/local/bin/stead ] && ! systemctl cat stead'
+ok "nor program and service" sh -c '[ ! -e /usr/local/bin/stead ] && ! ls /etc/udev/rules.d/*stead* && ! systemctl cat stead'
 ok "the package installs and starts it" dpkg -i /srv/stead.deb
 until_ok "the job of before runs again" pgrep -f '[s]leep 100000'
 ok "the package is purged" dpkg --purge stead

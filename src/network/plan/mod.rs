@@ -164,7 +164,7 @@ fn checked_hostname(name: &str) -> Result<String, PlanError> {
 }
 
 /// The host's end of the link: `vs` and the first twelve characters of the id without dashes, 14 in all. A link
-/// name holds 15.
+/// name holds 15. The rules for udev in `systemd/` know it by that.
 pub(super) fn veth_name(alloc_id: &str) -> String {
     let short = alloc_id.chars().filter(|c| *c != '-').take(12);
     std::iter::once('v').chain(std::iter::once('s')).chain(short).collect()
