@@ -170,7 +170,7 @@ where
         biased;
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            drop(connection.await);
+            drop(tokio::time::timeout(GRACE, connection).await);
         }
         // A peer that goes away is no error of ours.
         ended = connection.as_mut() => drop(ended),

@@ -370,8 +370,8 @@ impl RaftHandle {
         // With nothing under way, a way past the proposer saves two wake-ups.
         let direct = Direct::enter(&self.inner.direct);
         if direct.is_alone {
-            // Boxed: its kilobytes would be moved about with every proposal.
             let desk = &self.inner.desk;
+            // Boxed: its kilobytes would be moved about with every proposal.
             return Box::pin(proposer::alone(&desk.raft, &desk.watch, command, text)).await;
         }
         let (answer, answered) = oneshot::channel();

@@ -149,8 +149,14 @@ pub(super) async fn alone(
             tokio::task::yield_now().await;
             batch.speculate(watch.state());
         }
+        std::future::pending().await
     };
-    let (written, ()) = futures::join!(write(raft, batch.clone()), ahead);
+    let written = tokio::select! {
+        biased;
+        written = write(raft, batch.clone()) => written,
+        // Dropping it loses nothing: what is refused at once is not applied to a copy either.
+        never = ahead => never,
+    };
     let no_reply = || ProposeError::Stopped("a command was applied without a reply".to_owned());
     written?.0.pop().ok_or_else(no_reply)
 }

@@ -90,7 +90,7 @@ impl Batch {
     /// time than it would take itself. Only for a batch with texts: the commands are used up.
     pub(super) fn speculate(&self, base: Arc<State>) {
         let mut work = self.work();
-        if let Some(Work::Due(commands)) = work.take() {
+        if let Some(Work::Due(commands)) = work.take_if(|work| matches!(work, Work::Due(_))) {
             *work = Some(Work::Ahead(Box::new(Speculation::new(base, commands))));
         }
     }

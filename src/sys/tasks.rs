@@ -51,7 +51,7 @@ const WORKERS: usize = 8;
 /// The runtime of an agent, with a worker for every two processors. A request passes through many small tasks, one after the
 /// other: a second worker that wakes up to take them over has to fetch all that they touch, which costs more than it saves
 /// (a third of the processor time of each registration, by `benches/api.rs` on two processors). The other processors have
-/// threads that write, and the owner's tasks.
+/// threads that write, the owner's tasks, and what [`Tasks::spawn_beside`] puts there.
 pub fn runtime() -> io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = (processors / 2).clamp(1, WORKERS);
@@ -59,10 +59,13 @@ pub fn runtime() -> io::Result<Runtime> {
 }
 
 /// Workers for the other half of the processors, made when they are first wanted and kept until the process ends. As a runtime of
-/// their own they are not woken to take over tasks of the first. None without such processors, or descriptors.
+/// their own they are not woken to take over tasks of the first. None without such processors, descriptors or threads.
 static SPARE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     std::thread::available_parallelism().ok().filter(|processors| processors.get() > 1)?;
-    runtime().inspect_err(|error| tracing::warn!(%error, "no spare workers can be started")).ok()
+    // Tokio panics when it gets no thread. That would end whoever asked, and poison this for all others.
+    let made =
+        std::panic::catch_unwind(runtime).unwrap_or_else(|_| Err(io::Error::other("no thread")));
+    made.inspect_err(|error| tracing::warn!(%error, "the agent goes on without spare workers")).ok()
 });
 
 /// Does what waits for a disk where nobody else waits for it: the runtime has few workers, and all timers are theirs.
@@ -136,7 +139,8 @@ impl Tasks {
         drop(self.tracker.spawn(guarded.instrument(span)));
     }
 
-    /// As [`Tasks::spawn`], on the processors that [`runtime`] leaves alone: for when there is much to do side by side.
+    /// As [`Tasks::spawn`], on the processors that [`runtime`] leaves alone: for when there is much to do side by side. What it
+    /// spawns runs there too. Nothing but the stop token ends it before the process ends.
     pub fn spawn_beside<F>(&self, name: &str, future: F)
     where
         F: Future<Output = ()> + Send + 'static,

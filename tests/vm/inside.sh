@@ -53,7 +53,8 @@ until_ok "the node is ready" sh -c 'test -n "$(stead node status -quiet -filter 
 ok "stead job run" stead job run -detach /srv/jobs.hcl
 until_ok "the container answers on its published port" curl -sf http://127.0.0.1:8080/
 grep -q "served inside the machine" /run/out || { say "FAILED: another page"; failed=1; }
-ok "its link is no device of systemd's" sh -c 'udevadm settle && ls -d /sys/class/net/vs* && ! systemctl -t device --state=active | grep net-vs'
+ok "its link is no device of systemd's" sh -c 'udevadm settle && ls -d /sys/class/net/vs* &&
+  systemctl -t device --state=active >/run/devices && ! grep net-vs /run/devices'
 web=$(alloc web)
 until_ok "all that should run runs" sh -c '[ "$(stead operator api /v1/allocations | grep -o "\"ClientStatus\":\"running\"" | wc -l)" = 3 ]'
 

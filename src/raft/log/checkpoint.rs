@@ -13,7 +13,7 @@ use crate::sys::clock;
 const EVERY_PAGES: u64 = 400;
 /// Each copy holds commits up for several syncs. In a burst it waits so long after the last one …
 const REST: Duration = Duration::from_millis(100);
-/// … or for so many pages: the file grows once, by less than is kept free on its disk.
+/// … or for so many pages: for them the write-ahead log grows once, by about 2.5 MiB.
 const MOST_PAGES: u64 = 1400;
 
 #[derive(Debug)]

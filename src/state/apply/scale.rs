@@ -155,7 +155,10 @@ fn policies(job: &Job) -> BTreeMap<String, ScalingPolicy> {
 /// Gives the policies in a job their ids and targets. An id follows from what the policy is for, so that every server and
 /// every later version of the job finds the same.
 pub(super) fn identify(job: &mut Job) {
-    if policies(job).is_empty() {
+    let scales = |group: &TaskGroup| {
+        group.scaling.is_some() || group.tasks.iter().any(|task| !task.scaling_policies.is_empty())
+    };
+    if !job.task_groups.iter().any(scales) {
         // Its groups stay shared.
         return;
     }
