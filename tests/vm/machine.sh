@@ -7,8 +7,10 @@
 #   machine_boot [WORD…]           starts it, with these words for the kernel: its process is $qemu, its console $work/console
 #
 # Needs root (to make the disk), mmdebstrap, qemu-system-x86_64 and about 2 GiB of disk. No network: it has only its loopback.
+# With STEAD_VM_DEBIAN=13 it is a Debian 13.
 
 processors=(-smp 2)
+debian=${STEAD_VM_DEBIAN:-12}
 
 machine_begin() {
   [ "$(id -u)" = 0 ] || { echo "run this as root: it makes a disk with device nodes and owners" >&2; exit 1; }
@@ -20,15 +22,20 @@ machine_begin() {
   fi
   keep=${STEAD_VM_DIR:-target/vm}
   mkdir -p "$keep"
-  base=$keep/debian-12${more:+-more}.tar
+  base=$keep/debian-$debian${more:+-more}.tar
   packages=systemd-sysv,dbus,linux-image-cloud-amd64,nftables,iproute2,curl,procps,busybox-static${more:+,$more}
   if [ ! -s "$base" ] || [ "$(cat "$base.packages" 2>/dev/null)" != "$packages" ]; then
-    echo "making a Debian 12 (once)"
+    echo "making a Debian $debian (once)"
     sources=()
     for list in /etc/apt/sources.list /etc/apt/sources.list.d/*.sources /etc/apt/sources.list.d/*.list; do
       if [ -s "$list" ]; then sources+=("$list"); fi
     done
-    mmdebstrap --quiet --variant=minbase --include="$packages" bookworm "$keep/new.tar" "${sources[@]}"
+    case $debian in
+      12) suite=bookworm ;;
+      13) suite=trixie sources=() ;;
+      *) echo "STEAD_VM_DEBIAN is 12 or 13, not $debian" >&2; exit 1 ;;
+    esac
+    mmdebstrap --quiet --variant=minbase --include="$packages" "$suite" "$keep/new.tar" "${sources[@]}"
     mv "$keep/new.tar" "$base"
     echo "$packages" >"$base.packages"
   fi

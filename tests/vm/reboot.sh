@@ -5,7 +5,7 @@
 #
 # Counted is from the start of the agent, or of the first unit, until the program of the last container began. Without kvm all is
 # slow: compare what stands beside each other, not machines. The Podman of Debian 12 has no quadlets yet: its units are those that
-# `podman generate systemd` writes, which do the same.
+# `podman generate systemd` writes, which do the same. With STEAD_VM_DEBIAN=13 they are quadlets.
 #
 # By `instructions` the machine has one processor, and its clock goes on by a nanosecond with each instruction (qemu's -icount). That
 # leaves out how slow the emulator is, and also what a real processor and a real disk wait for.

@@ -29,11 +29,33 @@ began() { # UNIT… : when the first of them was started
 }
 took() { awk "BEGIN { print $(last_began) - $(began "$@") }"; }
 units() { seq -f 'container-web%g.service' "$containers"; }
+has_quadlets() { [ -x /usr/libexec/podman/quadlet ]; }
+quadlet() { # IMAGE PORT
+  cat <<UNIT
+[Container]
+Image=$1
+Exec=-c "exec /bin/busybox httpd -f -p 80 -h /www"
+PublishPort=$2:80
+PodmanArgs=--memory 16m
+[Service]
+TimeoutStartSec=900
+[Install]
+WantedBy=default.target
+UNIT
+}
+enable_units() {
+  # shellcheck disable=SC2046
+  if has_quadlets; then install -D -m 644 -t /etc/containers/systemd /srv/*.container; else systemctl -q enable $(units); fi
+}
 make_units() { # the same containers, each with a port of its own
   local image n
   image=$(podman pull -q oci:/srv/image:web) || fail "podman pull"
   cd /etc/systemd/system || fail "cd"
   for n in $(seq "$containers"); do
+    if has_quadlets; then
+      quadlet "$image" "$((9000 + n))" >"/srv/container-web$n.container"
+      continue
+    fi
     podman create -q --name "web$n" -p "$((9000 + n)):80" --memory 16m "$image" \
       -c 'exec /bin/busybox httpd -f -p 80 -h /www' >/dev/null || fail "podman create"
     podman generate systemd --new --files --start-timeout 900 --name "web$n" >/dev/null || fail "podman generate systemd"
@@ -87,13 +109,12 @@ JOB
     say "$containers jobs run $(took stead) s after the agent's start"
     # Nothing of it is left for the next boot.
     stead setup -remove -yes >/dev/null || fail "stead setup -remove"
-    # shellcheck disable=SC2046
-    systemctl enable $(units) 2>/dev/null || fail "systemctl enable"
+    enable_units || fail "enable Podman's units"
     ;;
   peer)
     until_all_run
     # shellcheck disable=SC2046
-    say "$containers containers run $(took $(units)) s after the start of Podman's first unit"
+    say "$containers containers run $(took $(units)) s after the start of Podman's first $(has_quadlets && echo quadlet || echo unit)"
     ;;
 esac
 sync
