@@ -63,15 +63,27 @@ pub(super) fn transaction(changes: Vec<Message>) -> Vec<Message> {
     messages
 }
 
+/// How long a table lasts.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Lasts {
+    UntilDeleted,
+    /// The kernel deletes it with the connection that added it (`NFT_TABLE_F_OWNER`).
+    WhileConnected,
+}
+
 /// Makes sure the table is there; changes nothing when it is.
 pub(super) fn add_table(table: &str) -> Message {
     object(table, libc::NFT_MSG_NEWTABLE, CREATE, |_| ())
 }
 
-/// The same for a table that ends with the connection which adds it (`NFT_TABLE_F_OWNER`).
-pub(super) fn add_own_table(table: &str) -> Message {
+/// The same, and wakes a table that somebody made dormant.
+pub(super) fn put_table(table: &str, lasts: Lasts) -> Message {
+    let flags = match lasts {
+        Lasts::UntilDeleted => 0,
+        Lasts::WhileConnected => TABLE_HAS_OWNER,
+    };
     object(table, libc::NFT_MSG_NEWTABLE, CREATE, |a| {
-        a.be32(TABLE_FLAGS, TABLE_HAS_OWNER);
+        a.be32(TABLE_FLAGS, flags);
     })
 }
 
@@ -80,7 +92,31 @@ pub(super) fn delete_table(table: &str) -> Message {
     object(table, libc::NFT_MSG_DELTABLE, 0, |_| ())
 }
 
-/// Everything in an empty table, except elements.
+/// Deletes the rules of all chains.
+pub(super) fn delete_rules(table: &str) -> Message {
+    object(table, libc::NFT_MSG_DELRULE, 0, |_| ())
+}
+
+/// Deletes a chain; it must be there.
+pub(super) fn delete_chain(table: &str, chain: &str) -> Message {
+    object(table, libc::NFT_MSG_DELCHAIN, 0, |a| {
+        a.text(3, chain);
+    })
+}
+
+/// Asks for the chains. The kernel answers with those of all tables of the family.
+pub(super) fn get_chains(table: &str) -> Message {
+    object(table, libc::NFT_MSG_GETCHAIN, 0, |_| ())
+}
+
+/// Asks for the elements of a map.
+pub(super) fn get_elements(table: &str, map: Map) -> Message {
+    object(table, libc::NFT_MSG_GETSETELEM, 0, |a| {
+        a.text(2, map.name());
+    })
+}
+
+/// Everything except elements, for a table without rules. Counters, maps and chains that are there stay.
 pub(super) fn fill_table(table: &str, wanted: &Table) -> Vec<Message> {
     let mut messages: Vec<Message> =
         wanted.counters.iter().map(|name| add_counter(table, name)).collect();
@@ -131,6 +167,8 @@ fn add_chain(table: &str, chain: &Chain) -> Message {
         a.text(3, chain.name).nested(4, |h| {
             h.be32(1, hook.cast_unsigned()).be32(2, chain.priority.cast_unsigned());
         });
+        // The policy is said, since somebody may have changed that of a chain that stays.
+        a.be32(5, libc::NF_ACCEPT.cast_unsigned());
         a.text(7, if chain.nat { "nat" } else { "filter" });
     })
 }

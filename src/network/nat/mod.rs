@@ -1,13 +1,21 @@
 //! ◇ Puts the tables of [`super::rules`] and [`super::dns`] into the kernel. Each change is one transaction: all of it or
 //! nothing.
+//!
+//! To a packet a transaction is atomic only chain by chain. It may pass a new chain before the commit and the deleted one after it, and
+//! so meet neither's rules: its connection is refused. Hence a table is changed in place, and made anew only where that fails.
 
+mod decode;
 mod encode;
+#[cfg(test)]
+mod tests;
 
+use std::collections::BTreeSet;
 use std::io;
 
-use super::netlink::wire::{Message, attributes};
+use super::netlink::wire::Message;
 use super::netlink::{Netlink, Protocol};
 use super::rules::{self, Element, Table};
+use encode::Lasts;
 
 /// The connection to nftables.
 #[derive(Debug)]
@@ -27,9 +35,9 @@ impl Nat {
         self.netlink.port()
     }
 
-    /// Replaces the table, whatever is there, by `table` with these elements. Nobody sees it half done.
+    /// Replaces the table, whatever is there, by `table` with these elements. A port that both publish answers all the time.
     pub(crate) fn replace(&mut self, table: &Table, elements: &[Element]) -> io::Result<()> {
-        self.commit(replacement(&self.table, encode::add_table, table, elements))
+        self.put(&self.table.clone(), Lasts::UntilDeleted, table, elements)
     }
 
     /// The same for another table, of this name, which the kernel deletes when this connection ends: so also when the
@@ -40,7 +48,37 @@ impl Nat {
         table: &Table,
         elements: &[Element],
     ) -> io::Result<()> {
-        self.commit(replacement(name, encode::add_own_table, table, elements))
+        self.put(name, Lasts::WhileConnected, table, elements)
+    }
+
+    fn put(
+        &mut self,
+        name: &str,
+        lasts: Lasts,
+        table: &Table,
+        elements: &[Element],
+    ) -> io::Result<()> {
+        let found = self.read(name, table);
+        let amended =
+            found.and_then(|found| self.commit(amendment(name, lasts, &found, table, elements)));
+        amended.or_else(|error| {
+            tracing::debug!(%error, table = name, "network: the table is made anew");
+            self.commit(replacement(name, lasts, table, elements))
+        })
+    }
+
+    /// What the table of this name has now. An error unless it has the maps of `wanted`.
+    fn read(&mut self, name: &str, wanted: &Table) -> io::Result<Found> {
+        let (mut chains, mut elements) = (Vec::new(), Vec::new());
+        for map in &wanted.maps {
+            let ask = encode::get_elements(name, *map);
+            self.netlink.dump(ask, |reply| elements.extend(decode::elements(reply, *map)))?;
+        }
+        let ask = encode::get_chains(name);
+        self.netlink.dump(ask, |reply| chains.extend(decode::chain(reply, name)))?;
+        let elements = elements.into_iter().collect::<Option<_>>();
+        let elements = elements.ok_or_else(|| io::Error::other("an element is not of our kind"))?;
+        Ok(Found { chains, elements })
     }
 
     /// Publishes the ports of one plan.
@@ -61,14 +99,8 @@ impl Nat {
     /// How many packets a counter of ours has seen.
     pub(crate) fn count(&mut self, counter: &str) -> io::Result<u64> {
         let mut packets = None;
-        self.netlink.get(encode::get_counter(&self.table, counter), |reply| {
-            // Attribute 4 of a counter object is its data, 2 in there the number of packets.
-            packets = reply
-                .attributes(4)
-                .find(|(kind, _)| *kind == 4)
-                .and_then(|(_, data)| attributes(data).find(|(kind, _)| *kind == 2))
-                .and_then(|(_, value)| value.first_chunk().map(|c| u64::from_be_bytes(*c)));
-        })?;
+        let ask = encode::get_counter(&self.table, counter);
+        self.netlink.get(ask, |reply| packets = decode::packets(reply))?;
         packets.ok_or_else(|| io::Error::other("the kernel's answer has no count"))
     }
 
@@ -81,25 +113,46 @@ impl Nat {
     }
 }
 
-fn replacement(
+/// What a table in the kernel has beside its rules.
+struct Found {
+    chains: Vec<String>,
+    elements: BTreeSet<Element>,
+}
+
+/// Makes `table` of what was `found`. Chains and elements that both have stay; all rules are written again.
+fn amendment(
     name: &str,
-    add: fn(&str) -> Message,
+    lasts: Lasts,
+    found: &Found,
     table: &Table,
     elements: &[Element],
 ) -> Vec<Message> {
+    let mut messages = vec![encode::put_table(name, lasts), encode::delete_rules(name)];
+    let is_unwanted = |chain: &&String| table.chains.iter().all(|wanted| wanted.name != *chain);
+    let unwanted = found.chains.iter().filter(is_unwanted);
+    messages.extend(unwanted.map(|chain| encode::delete_chain(name, chain)));
+    messages.extend(encode::fill_table(name, table));
+    let wanted: BTreeSet<Element> = elements.iter().copied().collect();
+    messages.extend(by_map(name, found.elements.difference(&wanted), encode::delete_elements));
+    messages.extend(by_map(name, wanted.difference(&found.elements), encode::add_elements));
+    messages
+}
+
+fn replacement(name: &str, lasts: Lasts, table: &Table, elements: &[Element]) -> Vec<Message> {
     // A table that is not there cannot be deleted, so it is added first.
-    let mut messages = vec![add(name), encode::delete_table(name), add(name)];
+    let mut messages =
+        vec![encode::add_table(name), encode::delete_table(name), encode::put_table(name, lasts)];
     messages.extend(encode::fill_table(name, table));
     messages.extend(by_map(name, elements, encode::add_elements));
     messages
 }
 
-fn by_map(
+fn by_map<'a>(
     table: &str,
-    elements: &[Element],
+    elements: impl IntoIterator<Item = &'a Element>,
     encode: fn(&str, rules::Map, &[Element]) -> Vec<Message>,
 ) -> Vec<Message> {
-    let mut sorted = elements.to_vec();
+    let mut sorted: Vec<Element> = elements.into_iter().copied().collect();
     sorted.sort_by_key(|element| element.map);
     let maps = sorted.chunk_by(|one, two| one.map == two.map);
     maps.flat_map(|chunk| encode(table, chunk[0].map, chunk)).collect()
@@ -135,77 +188,5 @@ impl Foreign {
     /// Both datagrams together.
     pub(crate) fn and(self, other: Self) -> Self {
         Self { ours: self.ours || other.ours, any: self.any || other.any }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::ipam::Subnet4;
-    use super::super::plan::{Leases, Settings, plan};
-    use super::super::request::{Mode, NetworkPlan, NetworkRequest, PortRequest, Protocols};
-    use super::super::rules::{Reach, TableInput};
-    use super::*;
-
-    /// One allocation with far more ports than anybody has.
-    fn crowded(ports: u16) -> NetworkPlan {
-        let settings = Settings {
-            subnet_v4: Subnet4::DEFAULT,
-            subnet_v6: Some("fd00::/64".parse().unwrap()),
-            host_networks: Vec::new(),
-        };
-        let port = |number: u16| PortRequest {
-            label: format!("p{number}"),
-            host_ip: [0, 0, 0, 0].into(),
-            host_port: number,
-            to: 0,
-            protocols: Protocols::Both,
-        };
-        let asked = |ports| NetworkRequest {
-            alloc_id: "crowded".to_owned(),
-            mode: Mode::Bridge,
-            hostname: None,
-            dns: None,
-            ports,
-        };
-        let mut whole = plan(&asked(Vec::new()), &Leases::new(&settings), &settings).unwrap();
-        for number in 1..=ports {
-            let one = plan(&asked(vec![port(number)]), &Leases::new(&settings), &settings).unwrap();
-            whole.ports.extend(one.ports);
-        }
-        whole
-    }
-
-    #[test]
-    fn a_table_of_twenty_thousand_elements_is_replaced_at_once_and_a_bad_change_changes_nothing() {
-        if !nix::unistd::geteuid().is_root() {
-            return;
-        }
-        let thread = std::thread::spawn(|| {
-            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-            let mut nat = Nat::open("stead".to_owned()).unwrap();
-            let table = rules::table(&TableInput {
-                bridge: "stead0",
-                subnet_v4: Subnet4::DEFAULT,
-                subnet_v6: Some("fd00::/64".parse().unwrap()),
-                reach: Reach::Forwarded,
-            });
-            let (many, few) = (crowded(5000), crowded(2));
-            for _ in 0..2 {
-                nat.replace(&table, &rules::elements(&many)).unwrap();
-            }
-            assert_eq!(nat.count(rules::ProbeTarget::of(rules::Family::V4).seen).unwrap(), 0);
-
-            let elements = rules::elements(&few);
-            nat.replace(&table, &elements).unwrap();
-            nat.remove(&elements[..1]).unwrap();
-            // The first is gone already, so the others stay as well.
-            assert!(nat.remove(&elements).is_err());
-            nat.remove(&elements[1..]).unwrap();
-            nat.add(&elements).unwrap();
-            nat.delete("stead").unwrap();
-            nat.delete("stead").unwrap();
-            assert!(nat.add(&elements).is_err());
-        });
-        thread.join().unwrap();
     }
 }
