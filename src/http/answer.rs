@@ -66,7 +66,7 @@ pub(super) fn with_next_token(answer: Answer, token: Option<&str>) -> Answer {
 
 /// Says how old the state may be that was answered from, where it is said at all.
 pub(super) fn stale(headers: &mut HeaderMap, contact: Contact) {
-    if let Some(last) = headers.get_mut("X-Nomad-LastContact") {
+    if let Some(last) = headers.get_mut(LAST_CONTACT) {
         *last = HeaderValue::from(u64::try_from(contact.last.as_millis()).unwrap_or(u64::MAX));
         let known = if contact.is_leader_known { "true" } else { "false" };
         headers.insert(KNOWN_LEADER, HeaderValue::from_static(known));

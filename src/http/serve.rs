@@ -132,14 +132,16 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
             continue;
         };
         let (router, stop) = (router.clone(), connections.stop_token());
+        let moves = guests.is_overflow();
         let visit = async move {
-            match L::adopt(stream) {
+            let stream = if moves { L::adopt(stream) } else { Ok(stream) };
+            match stream {
                 Ok(stream) => attend(stream, marks, router, patience, stop).await,
                 Err(error) => tracing::warn!(%error, "a connection to the API cannot be watched"),
             }
             drop(guest);
         };
-        if guests.is_overflow() {
+        if moves {
             connections.spawn_beside("connection", visit);
         } else {
             connections.spawn("connection", visit);

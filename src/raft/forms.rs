@@ -7,8 +7,9 @@ use openraft::vote::RaftLeaderId as _;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::batch::Batch;
 use super::types::{
-    Batch, Entry, LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote,
+    Entry, LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote,
 };
 
 /// The version of what is on disk in `raft.db` and of what servers tell each other.

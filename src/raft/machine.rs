@@ -7,10 +7,11 @@ use futures::{Stream, StreamExt as _};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
+use super::batch::{Batch, Work};
 use super::effects::{Answers, Effects};
 use super::forms::{PlacedCircle, Position};
 use super::keeper::{APPLIED, Facts, Keeper, MEMBERSHIP};
-use super::types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types, Work};
+use super::types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::state::disk::Loaded;
 use crate::state::{State, Watch};
 use crate::sys::tasks::after_the_ready;
@@ -82,6 +83,22 @@ impl Machine {
         })
     }
 
+    /// Applies a batch, or takes over what it did to a copy: then the state that was copied is `outdated`, for the caller to free.
+    fn carry_out(
+        &mut self,
+        batch: &Batch,
+        done: &mut Effects,
+        outdated: &mut Option<Arc<State>>,
+    ) -> io::Result<Answers> {
+        match batch.take(|ahead| ahead.holds(&lock(&self.place).state, done))? {
+            Work::Due(commands) => Ok(done.apply(&mut self.state, commands)),
+            Work::Ahead(ahead) => {
+                (self.state, *done, *outdated) = (ahead.state, ahead.effects, Some(ahead.base));
+                Ok(ahead.answers)
+            }
+        }
+    }
+
     /// Shows everybody what was applied, before those who proposed it are told.
     fn publish(&self, applied: Option<LogId>, membership: Option<StoredMembership>, done: Effects) {
         let state = Arc::new(self.state.clone());
@@ -133,14 +150,7 @@ impl RaftStateMachine<Types> for Machine {
                 let answers = match entry.payload {
                     EntryPayload::Blank => Answers::default(),
                     EntryPayload::Normal(batch) => {
-                        match batch.take(|ahead| ahead.holds(&lock(&self.place).state, &done))? {
-                            Work::Due(commands) => done.apply(&mut self.state, commands),
-                            Work::Ahead(ahead) => {
-                                (self.state, done) = (ahead.state, ahead.effects);
-                                outdated = Some(ahead.base);
-                                ahead.answers
-                            }
-                        }
+                        self.carry_out(&batch, &mut done, &mut outdated)?
                     }
                     EntryPayload::Membership(circle) => {
                         membership = Some(StoredMembership::new(last, circle));
@@ -153,9 +163,10 @@ impl RaftStateMachine<Types> for Machine {
             for (responder, answers) in answered {
                 responder.send(answers);
             }
-            if outdated.is_some() {
+            if let Some(outdated) = outdated {
                 // A lone writer has its answer before the state of before is freed.
                 after_the_ready().await;
+                drop(outdated);
             }
         }
         Ok(())
@@ -225,7 +236,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 mod tests {
     use super::*;
     use crate::model::{Timestamp, compact};
-    use crate::raft::types::{Batch, Entry};
+    use crate::raft::types::Entry;
     use crate::state::{Command, Intent};
 
     /// A batch that names the cluster, applied ahead to what is published now. Only a cluster's first name counts.
@@ -260,6 +271,24 @@ mod tests {
             }
             assert_eq!(seen(&watch), (2, Some("first".to_owned())), "{together} at a time");
         }
+    }
+
+    #[tokio::test]
+    async fn a_speculation_does_not_undo_a_snapshot_that_came_meanwhile() {
+        let (here, there) = (Watch::new(Arc::default()), Watch::new(Arc::default()));
+        commit(&mut Machine::in_memory(there.clone()), &[naming("theirs", &there)]).await;
+        let mut machine = Machine::in_memory(here.clone());
+        let batch = naming("ours", &here);
+        machine.install_snapshot(&Place::default().meta(), there.state()).await.unwrap();
+        commit(&mut machine, &[batch]).await;
+        assert_eq!(seen(&here), (2, Some("theirs".to_owned())));
+    }
+
+    #[test]
+    fn a_batch_without_a_text_keeps_its_commands() {
+        let batch = Batch::new(vec![Command { time: Timestamp(1), intent: Intent::Noop }], &[]);
+        batch.speculate(Arc::default());
+        assert!(matches!(batch.take(|_| false), Ok(Work::Due(commands)) if commands.len() == 1));
     }
 
     #[test]

@@ -28,6 +28,7 @@
 //! The state's index counts commands, not entries of the log: an entry may carry many, and elections make
 //! entries that carry none. It goes on rising when a snapshot is carried to another cluster.
 
+mod batch;
 mod config;
 mod effects;
 mod error;

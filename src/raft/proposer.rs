@@ -11,10 +11,11 @@ use futures::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
+use super::batch::Batch;
 use super::effects::Answers;
 use super::error::ProposeError;
 use super::leadership::Peer;
-use super::types::{Batch, Openraft, Types};
+use super::types::{Openraft, Types};
 use crate::model::Index;
 use crate::state::{Command, Reply, Watch};
 use crate::sys::clock;
@@ -143,12 +144,9 @@ pub(super) async fn alone(
 ) -> Answer {
     let batch = Batch::new(vec![command], text.as_slice());
     let ahead = async {
-        // Without a text there is no disk to wait for.
-        if text.is_some() {
-            // First openraft hands it to the log's writer.
-            tokio::task::yield_now().await;
-            batch.speculate(watch.state());
-        }
+        // First openraft hands it to the log's writer.
+        tokio::task::yield_now().await;
+        batch.speculate(watch.state());
         std::future::pending().await
     };
     let written = tokio::select! {

@@ -1,15 +1,15 @@
 //! What openraft is told of us: our commands, our answers, our servers.
 
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::type_config::alias::{
     EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
 };
 use serde::{Deserialize, Serialize};
 
-use super::effects::{Answers, Speculation};
-use crate::state::{Command, State};
+use super::batch::Batch;
+use super::effects::Answers;
+use crate::state::State;
 
 openraft::declare_raft_types!(
     pub Types: D = Batch, R = Answers, NodeId = u64, Node = Member
@@ -39,95 +39,4 @@ pub struct Member {
     pub version: String,
     /// Whether its configuration wants access control.
     pub has_acl: bool,
-}
-
-/// Commands that become one entry of the log. Shared between the cache, the writer and the state machine.
-#[derive(Clone)]
-pub struct Batch(Arc<Inner>);
-
-struct Inner {
-    /// Until they are applied. The log and the other servers need only the text.
-    work: Mutex<Option<Work>>,
-    text: String,
-}
-
-/// What a batch has for the state machine.
-pub(super) enum Work {
-    /// Commands to apply.
-    Due(Vec<Command>),
-    /// What they did to a copy.
-    Ahead(Box<Speculation>),
-}
-
-impl Batch {
-    /// A batch of commands and their texts in the log; the texts may be left out where nothing is written.
-    pub(super) fn new(commands: Vec<Command>, texts: &[String]) -> Self {
-        let length = texts.iter().map(|text| text.len() + 1).sum::<usize>() + 1;
-        let mut text = String::with_capacity(length);
-        for (at, one) in texts.iter().enumerate() {
-            text.push(if at == 0 { '[' } else { ',' });
-            text.push_str(one);
-        }
-        text.push(']');
-        Self::of(commands, text)
-    }
-
-    /// A batch as the log has it.
-    pub(super) fn parse(text: String) -> Result<Self, serde_json::Error> {
-        let commands = commands_of(&text)?;
-        Ok(Self::of(commands, text))
-    }
-
-    fn of(commands: Vec<Command>, text: String) -> Self {
-        Self(Arc::new(Inner { work: Mutex::new(Some(Work::Due(commands))), text }))
-    }
-
-    fn work(&self) -> MutexGuard<'_, Option<Work>> {
-        self.0.work.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Applies the commands to a copy of `base`, unless the state machine has them already. One that asks meanwhile waits, for less
-    /// time than it would take itself. Only for a batch with texts: the commands are used up.
-    pub(super) fn speculate(&self, base: Arc<State>) {
-        let mut work = self.work();
-        if let Some(Work::Due(commands)) = work.take_if(|work| matches!(work, Work::Due(_))) {
-            *work = Some(Work::Ahead(Box::new(Speculation::new(base, commands))));
-        }
-    }
-
-    /// For the state machine: the speculation if it `holds`, else the commands. They are freed while the processor still has them
-    /// at hand. A second time they are read from the text; a log without texts ends with its state machine, and has no second time.
-    pub(super) fn take(
-        &self,
-        holds: impl FnOnce(&Speculation) -> bool,
-    ) -> Result<Work, serde_json::Error> {
-        let kept = self.work().take();
-        match kept {
-            Some(Work::Due(commands)) => Ok(Work::Due(commands)),
-            Some(Work::Ahead(speculation)) if holds(&speculation) => Ok(Work::Ahead(speculation)),
-            Some(Work::Ahead(_)) | None => commands_of(self.text()).map(Work::Due),
-        }
-    }
-
-    /// The text in the log: an array of commands.
-    pub(super) fn text(&self) -> &str {
-        &self.0.text
-    }
-}
-
-fn commands_of(text: &str) -> Result<Vec<Command>, serde_json::Error> {
-    // As bytes, as requests are read: the reader of every noun is compiled once.
-    serde_json::from_slice(text.as_bytes())
-}
-
-impl fmt::Debug for Batch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "commands of {} bytes", self.0.text.len())
-    }
-}
-
-impl fmt::Display for Batch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "commands of {} bytes", self.0.text.len())
-    }
 }

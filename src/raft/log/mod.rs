@@ -18,8 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 
+use super::batch::Batch;
 use super::forms::entry_text;
-use super::types::{Batch, Entry, LogId, Types, Vote};
+use super::types::{Entry, LogId, Types, Vote};
 use crate::sys::tasks::blocking;
 pub use file::LogError;
 use file::{LogFile, Row};

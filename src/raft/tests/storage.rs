@@ -10,10 +10,11 @@ use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{RaftLogReader as _, StorageError};
 
+use crate::raft::batch::Batch;
 use crate::raft::keeper::Keeper;
 use crate::raft::log::LogStore;
 use crate::raft::machine::Machine;
-use crate::raft::types::{Batch, Entry, LeaderId, LogId, Types};
+use crate::raft::types::{Entry, LeaderId, LogId, Types};
 use crate::state::disk::Disk;
 use crate::state::{Command, Intent, State, Watch};
 

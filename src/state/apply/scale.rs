@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Map, Value, json};
 
 use crate::model::group::ScalingPolicy;
-use crate::model::{Evaluation, Job, JobKey, TaskGroup};
+use crate::model::{Evaluation, Job, JobKey};
 use crate::state::command::{Refusal, Reply, RowTable};
 use crate::state::key::job_row_key;
 use crate::state::row::Row;
@@ -142,23 +142,22 @@ fn policy_ids(tx: &Transaction<'_>, job: &Job) -> Vec<Arc<str>> {
     policies(job).into_keys().filter(is_own).map(Arc::from).collect()
 }
 
-/// The policies in a job by their ids.
+/// The policies of a job's groups and tasks.
+fn each_policy(job: &Job) -> impl Iterator<Item = &ScalingPolicy> {
+    job.task_groups.iter().flat_map(|group| {
+        group.scaling.iter().chain(group.tasks.iter().flat_map(|task| &task.scaling_policies))
+    })
+}
+
+/// The same by their ids.
 fn policies(job: &Job) -> BTreeMap<String, ScalingPolicy> {
-    let of_group = |group: &TaskGroup| {
-        let of_tasks = group.tasks.iter().flat_map(|task| task.scaling_policies.iter());
-        group.scaling.iter().chain(of_tasks).cloned().collect::<Vec<_>>()
-    };
-    let all = job.task_groups.iter().flat_map(of_group);
-    all.map(|policy| (policy.id.clone(), policy)).collect()
+    each_policy(job).map(|policy| (policy.id.clone(), policy.clone())).collect()
 }
 
 /// Gives the policies in a job their ids and targets. An id follows from what the policy is for, so that every server and
 /// every later version of the job finds the same.
 pub(super) fn identify(job: &mut Job) {
-    let scales = |group: &TaskGroup| {
-        group.scaling.is_some() || group.tasks.iter().any(|task| !task.scaling_policies.is_empty())
-    };
-    if !job.task_groups.iter().any(scales) {
+    if each_policy(job).next().is_none() {
         // Its groups stay shared.
         return;
     }
