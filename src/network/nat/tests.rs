@@ -1,7 +1,6 @@
 //! Tables in a real kernel, each in a namespace of its own.
 
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
 
 use super::super::ipam::Subnet4;
 use super::super::link::Links;
@@ -10,6 +9,7 @@ use super::super::request::{Mode, NetworkPlan, NetworkRequest, PortRequest, Prot
 use super::super::rules::{Reach, TableInput};
 use super::super::{dns, netns};
 use super::*;
+use crate::sys::command::command;
 
 /// One allocation with far more ports than anybody has.
 fn crowded(ports: u16) -> NetworkPlan {
@@ -53,7 +53,7 @@ fn table(reach: Reach) -> Table {
 
 /// The lines that `nft` prints, in an order that does not depend on when a chain was made.
 fn nft(arguments: &[&str]) -> Vec<String> {
-    let out = Command::new("nft").args(arguments).output().unwrap();
+    let out = command("nft").args(arguments).output().unwrap();
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     let mut lines: Vec<_> =
         String::from_utf8_lossy(&out.stdout).lines().map(str::to_owned).collect();
