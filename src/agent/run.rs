@@ -51,7 +51,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     } else {
         result
     };
-    runtime.shutdown_timeout(GRACE);
+    tasks::shut_down(runtime, GRACE);
     // Why the agent ended comes first; one that refused to start has made nothing.
     result.and(ephemeral.map_or(Ok(()), |dir| {
         tree::remove(&dir).with_context(|| format!("remove {}", dir.display()))

@@ -152,7 +152,7 @@ pub(super) async fn alone(
     let written = tokio::select! {
         biased;
         written = write(raft, batch.clone()) => written,
-        // Dropping it loses nothing: what is refused at once is not applied to a copy either.
+        // Dropping it loses nothing: without the copy the state machine applies it itself.
         never = ahead => never,
     };
     let no_reply = || ProposeError::Stopped("a command was applied without a reply".to_owned());

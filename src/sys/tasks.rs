@@ -3,7 +3,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -58,15 +58,25 @@ pub fn runtime() -> io::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(workers).enable_all().build()
 }
 
-/// Workers for the other half of the processors, made when they are first wanted and kept until the process ends. As a runtime of
+/// Workers for the other half of the processors, made when they are first wanted and kept until [`shut_down`]. As a runtime of
 /// their own they are not woken to take over tasks of the first. None without such processors, descriptors or threads.
-static SPARE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+static SPARE: OnceLock<Mutex<Option<Runtime>>> = OnceLock::new();
+
+fn spare() -> Option<Runtime> {
     std::thread::available_parallelism().ok().filter(|processors| processors.get() > 1)?;
-    // Tokio panics when it gets no thread. That would end whoever asked, and poison this for all others.
+    // Tokio panics when it gets no thread. That would end whoever asked.
     let made =
         std::panic::catch_unwind(runtime).unwrap_or_else(|_| Err(io::Error::other("no thread")));
     made.inspect_err(|error| tracing::warn!(%error, "the agent goes on without spare workers")).ok()
-});
+}
+
+/// Ends `runtime` and the spare workers. Each waits for at most `grace` for what is [`blocking`].
+pub fn shut_down(runtime: Runtime, grace: Duration) {
+    let spare = SPARE.get().and_then(|spare| spare.lock().ok()?.take());
+    for one in spare.into_iter().chain([runtime]) {
+        one.shutdown_timeout(grace);
+    }
+}
 
 /// Does what waits for a disk where nobody else waits for it: the runtime has few workers, and all timers are theirs.
 pub async fn blocking<T: Send + 'static>(
@@ -140,12 +150,14 @@ impl Tasks {
     }
 
     /// As [`Tasks::spawn`], on the processors that [`runtime`] leaves alone: for when there is much to do side by side. What it
-    /// spawns runs there too. Nothing but the stop token ends it before the process ends.
+    /// spawns runs there too. Nothing but the stop token ends it before [`shut_down`].
     pub fn spawn_beside<F>(&self, name: &str, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let _there = SPARE.as_ref().map(Runtime::enter);
+        let spare = SPARE.get_or_init(|| Mutex::new(spare()));
+        let spare = spare.lock().ok().and_then(|spare| Some(spare.as_ref()?.handle().clone()));
+        let _there = spare.as_ref().map(Handle::enter);
         self.spawn(name, future);
     }
 

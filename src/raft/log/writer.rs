@@ -205,6 +205,10 @@ impl Desk {
                     }
                 }
             }
+            if now == DiskState::Full {
+                // A burst may have used up the write-ahead log, whose room is ours: once copied, it starts again at its beginning.
+                drop(self.file.checkpoint());
+            }
             if now == DiskState::Good || closes || self.closes_within(AGAIN) {
                 return written;
             }
