@@ -72,10 +72,10 @@ impl Nat {
         let (mut chains, mut elements) = (Vec::new(), Vec::new());
         for map in &wanted.maps {
             let ask = encode::get_elements(name, *map);
-            self.netlink.dump(ask, |reply| elements.extend(decode::elements(reply, *map)))?;
+            self.netlink.dump_whole(ask, |reply| elements.extend(decode::elements(reply, *map)))?;
         }
         let ask = encode::get_chains(name);
-        self.netlink.dump(ask, |reply| chains.extend(decode::chain(reply, name)))?;
+        self.netlink.dump_whole(ask, |reply| chains.extend(decode::chain(reply, name)))?;
         let elements = elements.into_iter().collect::<Option<_>>();
         let elements = elements.ok_or_else(|| io::Error::other("an element is not of our kind"))?;
         Ok(Found { chains, elements })

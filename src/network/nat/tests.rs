@@ -43,6 +43,8 @@ fn crowded(ports: u16) -> NetworkPlan {
 fn apart(test: fn(Nat)) {
     if nix::unistd::geteuid().is_root() {
         netns::apart(move || Nat::open("stead".to_owned()).map(test)).unwrap();
+    } else {
+        eprintln!("skipped: {} needs root", std::thread::current().name().unwrap_or_default());
     }
 }
 

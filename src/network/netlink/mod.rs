@@ -18,6 +18,7 @@ use wire::{Message, Reply, half};
 const REQUEST: u16 = half(libc::NLM_F_REQUEST);
 const ACK: u16 = half(libc::NLM_F_ACK);
 const DUMP: u16 = half(libc::NLM_F_DUMP);
+const INTERRUPTED: u16 = half(libc::NLM_F_DUMP_INTR);
 
 /// As large as the kernel ever makes a part of a dump.
 const BUFFER: usize = 32 * 1024;
@@ -38,6 +39,8 @@ pub(crate) enum Protocol {
 pub(crate) struct Netlink {
     fd: OwnedFd,
     sequence: u32,
+    /// Whether the kernel said of the last answer that things changed while it was made.
+    is_interrupted: bool,
     buffer: Vec<u8>,
 }
 
@@ -45,7 +48,7 @@ impl Netlink {
     pub(crate) fn open(protocol: Protocol) -> io::Result<Self> {
         let fd = bound(protocol, 0, SockFlag::SOCK_CLOEXEC)?;
         setsockopt(&fd, ReceiveTimeout, &TimeVal::seconds(ANSWER_SECONDS))?;
-        Ok(Self { fd, sequence: 0, buffer: vec![0; BUFFER] })
+        Ok(Self { fd, sequence: 0, is_interrupted: false, buffer: vec![0; BUFFER] })
     }
 
     /// The number by which notifications name this socket.
@@ -61,6 +64,20 @@ impl Netlink {
     /// Asks for one object or, with the dump flag, for all, and shows each to `see`.
     pub(crate) fn dump(&mut self, message: Message, see: impl FnMut(&Reply<'_>)) -> io::Result<()> {
         self.ask(message, DUMP, see)
+    }
+
+    /// As [`Self::dump`], but an error when objects came or went meanwhile, so that some may be missing (netlink(7)).
+    pub(crate) fn dump_whole(
+        &mut self,
+        message: Message,
+        see: impl FnMut(&Reply<'_>),
+    ) -> io::Result<()> {
+        self.dump(message, see)?;
+        if self.is_interrupted {
+            Err(io::Error::other("it changed while it was read"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Asks for one object.
@@ -117,6 +134,7 @@ impl Netlink {
     /// Reads until the message with sequence `until` is acknowledged, refused, or its dump done.
     fn receive(&mut self, until: u32, see: &mut impl FnMut(&Reply<'_>)) -> io::Result<()> {
         let mut failure = None;
+        self.is_interrupted = false;
         loop {
             let length = match recv(self.fd.as_raw_fd(), &mut self.buffer, MsgFlags::empty()) {
                 Err(nix::errno::Errno::EINTR) => continue,
@@ -124,6 +142,7 @@ impl Netlink {
                 Err(errno) => return Err(errno.into()),
             };
             for reply in wire::replies(&self.buffer[..length]) {
+                self.is_interrupted |= reply.flags & INTERRUPTED != 0;
                 match reply.errno() {
                     Some(0) if reply.sequence == until => return failure.map_or(Ok(()), Err),
                     Some(0) => {}
@@ -136,7 +155,6 @@ impl Netlink {
                         // A refusal of an earlier part; that of the last part ends the answer.
                         failure = Some(error);
                     }
-                    None if i32::from(reply.kind) == libc::NLMSG_DONE => return Ok(()),
                     None if reply.sequence == until => see(&reply),
                     // A late answer to a request that was given up.
                     None => {}

@@ -116,6 +116,7 @@ impl Message {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reply<'a> {
     pub(crate) kind: u16,
+    pub(crate) flags: u16,
     pub(crate) sequence: u32,
     /// The netlink port of whoever caused it.
     pub(crate) port: u32,
@@ -132,9 +133,9 @@ impl<'a> Reply<'a> {
         attributes(self.body.get(fixed..).unwrap_or_default())
     }
 
-    /// The errno of an error or acknowledgement, 0 for the latter; `None` for other messages.
+    /// The errno of an error, an acknowledgement or the end of a dump, 0 when all went well; `None` for other messages.
     pub(crate) fn errno(&self) -> Option<i32> {
-        (i32::from(self.kind) == libc::NLMSG_ERROR).then(|| {
+        matches!(i32::from(self.kind), libc::NLMSG_ERROR | libc::NLMSG_DONE).then(|| {
             let code =
                 self.body.first_chunk::<4>().map_or(libc::EBADMSG, |c| -i32::from_ne_bytes(*c));
             code.abs()
@@ -156,6 +157,7 @@ pub(crate) fn replies(mut datagram: &[u8]) -> impl Iterator<Item = Reply<'_>> {
         datagram = datagram.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some(Reply {
             kind: u16::from_ne_bytes([header[4], header[5]]),
+            flags: u16::from_ne_bytes([header[6], header[7]]),
             sequence: word(8)?,
             port: word(12)?,
             body,
