@@ -12,7 +12,7 @@
 //! What has just started needs a moment until it answers, and nobody should wait a whole interval to learn that it
 //! does. So within the first interval bad answers are no failures, and the next question follows soon.
 
-use crate::model::{CheckStatus, Nanos, Timestamp};
+use crate::model::{CheckStatus, Nanos, Steady};
 
 /// The wait after the first bad answer of something that has just started. Each further one is twice as long.
 const SOON: Nanos = Nanos::from_millis(50);
@@ -68,7 +68,7 @@ pub enum Action {
         round: u64,
     },
     /// Send `Tick` at this time.
-    WakeAt(Timestamp),
+    WakeAt(Steady),
     /// Start the task again.
     Restart,
 }
@@ -77,7 +77,7 @@ pub enum Action {
 enum Stage {
     Resting,
     Asking,
-    Waiting { until: Timestamp },
+    Waiting { until: Steady },
 }
 
 /// One check.
@@ -86,13 +86,13 @@ pub struct Check {
     terms: Terms,
     stage: Stage,
     status: CheckStatus,
-    /// When answers first showed it; never while it is only assumed.
-    since: Timestamp,
+    /// When answers first showed it; none while it is only assumed.
+    since: Option<Steady>,
     /// What was known of the service before this check.
     known: Option<CheckStatus>,
     /// Whether there was a good answer since the beginning.
     proven: bool,
-    began: Timestamp,
+    began: Steady,
     soon: Nanos,
     round: u64,
     good: i64,
@@ -109,10 +109,10 @@ impl Check {
             terms,
             stage: Stage::Resting,
             status: CheckStatus::Pending,
-            since: Timestamp::NEVER,
+            since: None,
             known,
             proven: false,
-            began: Timestamp::NEVER,
+            began: Steady::default(),
             soon: SOON,
             round: 0,
             good: 0,
@@ -133,38 +133,32 @@ impl Check {
     }
 
     /// Since when answers say that all is well, if they do.
-    pub fn well_since(&self) -> Option<Timestamp> {
-        let shown = self.status == CheckStatus::Success && !self.since.is_never();
-        shown.then_some(self.since)
+    pub fn well_since(&self) -> Option<Steady> {
+        self.since.filter(|_| self.status == CheckStatus::Success)
     }
 
     /// What follows from `event`.
-    pub fn step(&mut self, event: Event, now: Timestamp) -> Vec<Action> {
+    pub fn step(&mut self, event: Event, now: Steady) -> Vec<Action> {
         match (event, self.stage) {
             (Event::Begin, Stage::Resting) => self.begin(now),
             (Event::Went { round, well }, Stage::Asking) if round == self.round => {
                 self.went(well, now)
             }
-            (Event::Tick, Stage::Waiting { until }) if self.is_due(until, now) => vec![self.ask()],
+            (Event::Tick, Stage::Waiting { until }) if now >= until => vec![self.ask()],
             (Event::Tick, Stage::Waiting { until }) => vec![Action::WakeAt(until)],
             (Event::End, _) => {
                 self.stage = Stage::Resting;
-                (self.status, self.since) = (CheckStatus::Pending, Timestamp::NEVER);
+                (self.status, self.since) = (CheckStatus::Pending, None);
                 Vec::new()
             }
             (Event::Begin | Event::Went { .. } | Event::Tick, _) => Vec::new(),
         }
     }
 
-    /// Whether it is time to ask. No wait is longer than the interval: where it seems so, the clock was set back.
-    fn is_due(&self, until: Timestamp, now: Timestamp) -> bool {
-        now >= until || until.since(now) > self.terms.interval
-    }
-
-    fn begin(&mut self, now: Timestamp) -> Vec<Action> {
+    fn begin(&mut self, now: Steady) -> Vec<Action> {
         let known = self.known.take();
         self.proven = known.is_some();
-        (self.status, self.since) = (known.unwrap_or(self.terms.initial), Timestamp::NEVER);
+        (self.status, self.since) = (known.unwrap_or(self.terms.initial), None);
         (self.began, self.soon) = (now, SOON);
         (self.good, self.bad, self.strikes) = (0, 0, 0);
         vec![self.ask()]
@@ -176,7 +170,7 @@ impl Check {
         Action::Ask { round: self.round }
     }
 
-    fn went(&mut self, well: bool, now: Timestamp) -> Vec<Action> {
+    fn went(&mut self, well: bool, now: Steady) -> Vec<Action> {
         let young = self.began..self.began.plus(self.terms.interval);
         let starts = !self.proven && young.contains(&now);
         if !well && starts {
@@ -202,7 +196,7 @@ impl Check {
         actions
     }
 
-    fn strike(&mut self, now: Timestamp) -> Option<Action> {
+    fn strike(&mut self, now: Steady) -> Option<Action> {
         let Patience { limit, grace } = self.terms.restart.filter(|patience| patience.limit > 0)?;
         if now < self.began.plus(grace) {
             return None;
@@ -214,15 +208,15 @@ impl Check {
         })
     }
 
-    fn wait(&mut self, wait: Nanos, now: Timestamp) -> Action {
+    fn wait(&mut self, wait: Nanos, now: Steady) -> Action {
         let until = now.plus(wait);
         self.stage = Stage::Waiting { until };
         Action::WakeAt(until)
     }
 
-    fn set(&mut self, status: CheckStatus, now: Timestamp) {
-        if self.status != status || self.since.is_never() {
-            (self.status, self.since) = (status, now);
+    fn set(&mut self, status: CheckStatus, now: Steady) {
+        if self.status != status || self.since.is_none() {
+            (self.status, self.since) = (status, Some(now));
         }
     }
 }
@@ -244,14 +238,13 @@ mod tests {
     /// A check at work, and the time.
     struct World {
         check: Check,
-        now: Timestamp,
+        now: Steady,
         restarts: usize,
     }
 
     impl World {
         fn new(terms: Terms, known: Option<CheckStatus>) -> Self {
-            let mut world =
-                Self { check: Check::new(terms, known), now: Timestamp(1), restarts: 0 };
+            let mut world = Self { check: Check::new(terms, known), now: Steady(1), restarts: 0 };
             let actions = world.check.step(Event::Begin, world.now);
             assert_eq!(actions, [Action::Ask { round: 1 }]);
             world
@@ -304,7 +297,7 @@ mod tests {
         let mut world = World::new(terms(), Some(CheckStatus::Success));
         assert_eq!((world.check.status(), world.check.well_since()), (CheckStatus::Success, None));
         world.answer(true);
-        assert_eq!(world.check.well_since(), Some(Timestamp(1)));
+        assert_eq!(world.check.well_since(), Some(Steady(1)));
         assert_eq!(world.answer(false), 1000);
         assert_eq!(world.check.status(), CheckStatus::Failure);
     }
@@ -321,17 +314,6 @@ mod tests {
         }
         // At 1 s and 2 s it is left alone.
         assert_eq!(after, 4);
-    }
-
-    #[test]
-    fn a_clock_that_is_set_back_costs_no_question() {
-        let mut world = World::new(terms(), None);
-        world.answer(true);
-        let round = world.check.round;
-        world.check.step(Event::Went { round, well: true }, world.now);
-        let hour_ago = Timestamp(world.now.0 - 3_600_000 * MILLIS);
-        let asked = world.check.step(Event::Tick, hour_ago);
-        assert_eq!(asked, [Action::Ask { round: round + 1 }]);
     }
 
     #[test]

@@ -165,6 +165,11 @@ pub fn to_steady(time: Timestamp) -> Steady {
     steady().plus(wait)
 }
 
+/// The [`steady`] time of something that an earlier agent wrote down. It is past, also when the clock was set back since.
+pub fn recalled(time: Timestamp) -> Steady {
+    to_steady(time).min(steady())
+}
+
 /// Completes at a [`steady`] time; never when there is none.
 pub async fn until_steady(time: Option<Steady>) {
     match time {

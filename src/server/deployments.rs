@@ -12,11 +12,14 @@
 //!
 //! Level-triggered: [`look`] says what the present state needs; [`Memory`] keeps what was already done about it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::deployment::DeploymentState;
 use crate::model::plan::DeploymentStatusUpdate;
-use crate::model::{AllocId, Allocation, Deployment, DeploymentStatus, Index, Job, Timestamp};
+use crate::model::{
+    AllocId, Allocation, Deployment, DeploymentStatus, Index, Job, Steady, Timestamp,
+};
 use crate::scheduler::reschedule;
 
 /// A deployment and what belongs to it.
@@ -31,10 +34,43 @@ pub struct View<'a> {
 }
 
 /// What was already done about a deployment.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Memory {
     /// Health up to this index led to an evaluation.
-    pub handled: Index,
+    handled: Index,
+    /// By group.
+    waits: BTreeMap<String, Wait>,
+}
+
+/// A wait for progress. The state has its end by the wall clock; a clock that is set must not fail a deployment, nor keep it going.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Wait {
+    /// The group's deadline and healthy allocations when it began: with others there is another wait.
+    of: (Timestamp, i64),
+    ends: Steady,
+}
+
+impl Memory {
+    /// When to look again though nothing changes.
+    pub fn deadline(&self) -> Option<Steady> {
+        self.waits.values().map(|wait| wait.ends).min()
+    }
+
+    /// What was to be done about health was not done.
+    pub fn forget_handled(&mut self) {
+        self.handled = 0;
+    }
+
+    fn renew_waits(&mut self, deployment: &Deployment, now: Timestamp, steady: Steady) {
+        let before = std::mem::take(&mut self.waits);
+        for (name, group) in deployment.task_groups.iter().filter(|(_, one)| lacks_progress(one)) {
+            let of = (group.require_progress_by, group.healthy_allocs);
+            let left = group.require_progress_by.since(now).min(group.progress_deadline);
+            let same = before.get(name).copied().filter(|wait| wait.of == of);
+            let wait = same.unwrap_or_else(|| Wait { of, ends: steady.plus(left) });
+            self.waits.insert(name.clone(), wait);
+        }
+    }
 }
 
 /// What a deployment needs.
@@ -50,8 +86,8 @@ pub enum Action {
     Fail(DeploymentStatusUpdate, Option<Box<Job>>),
 }
 
-/// What the deployment needs now.
-pub fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp) -> Vec<Action> {
+/// What the deployment needs now, which is given by both clocks.
+pub fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp, steady: Steady) -> Vec<Action> {
     let deployment = view.deployment;
     match deployment.status {
         DeploymentStatus::Running | DeploymentStatus::Initializing => {}
@@ -61,9 +97,14 @@ pub fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp) -> Vec<Action>
         | DeploymentStatus::Unblocking
         | DeploymentStatus::Successful
         | DeploymentStatus::Failed
-        | DeploymentStatus::Cancelled => return Vec::new(),
+        | DeploymentStatus::Cancelled => {
+            memory.waits.clear();
+            return Vec::new();
+        }
     }
-    if let Some(why) = failure(view, now) {
+    memory.renew_waits(deployment, now, steady);
+    let is_late = memory.deadline().is_some_and(|ends| ends <= steady);
+    if let Some(why) = is_late.then_some(Why::NoProgress).or_else(|| lost_cause(view)) {
         return vec![fail(view, why)];
     }
     let mut actions = Vec::new();
@@ -81,15 +122,6 @@ pub fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp) -> Vec<Action>
         actions.push(Action::Promote);
     }
     actions
-}
-
-/// When to look again though nothing changes.
-pub fn deadline(deployment: &Deployment) -> Option<Timestamp> {
-    if deployment.status != DeploymentStatus::Running {
-        return None;
-    }
-    let waiting = deployment.task_groups.values().filter(|group| lacks_progress(group));
-    waiting.map(|group| group.require_progress_by).min()
 }
 
 fn healthy_since(alloc: &Allocation) -> Option<Index> {
@@ -126,12 +158,9 @@ enum Why {
     Unhealthy,
 }
 
-fn failure(view: &View<'_>, now: Timestamp) -> Option<Why> {
+fn lost_cause(view: &View<'_>) -> Option<Why> {
     let groups = &view.deployment.task_groups;
-    if groups.values().any(|group| lacks_progress(group) && group.require_progress_by <= now) {
-        return Some(Why::NoProgress);
-    }
-    let lost_cause = |alloc: &&Arc<Allocation>| {
+    let is_lost = |alloc: &&Arc<Allocation>| {
         let Some(group) = groups.get(&alloc.task_group) else { return false };
         let no_deadline = group.progress_deadline.0 == 0;
         is_unhealthy(alloc)
@@ -139,7 +168,7 @@ fn failure(view: &View<'_>, now: Timestamp) -> Option<Why> {
             && !alloc.is_server_terminal()
             && (no_deadline || !may_be_replaced(alloc))
     };
-    view.allocs.iter().any(|alloc| lost_cause(&alloc)).then_some(Why::Unhealthy)
+    view.allocs.iter().any(|alloc| is_lost(&alloc)).then_some(Why::Unhealthy)
 }
 
 /// Whether attempts are left. A group without a policy waits for the deadline, as a person may still help.
@@ -247,13 +276,16 @@ fn may_promote(view: &View<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use crate::model::allocation::AllocDeploymentStatus;
     use crate::model::{ClientStatus, Nanos};
 
     const NOW: Timestamp = Timestamp(1_000_000_000_000);
+
+    /// On a machine whose clock nobody sets.
+    fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp) -> Vec<Action> {
+        super::look(view, memory, now, Steady(now.0))
+    }
 
     fn deployment(change: impl FnOnce(&mut DeploymentState)) -> Deployment {
         let mut group = DeploymentState {
@@ -334,15 +366,36 @@ mod tests {
     fn no_progress_fails_it_and_goes_back_to_the_last_stable_version() {
         let running = deployment(|group| group.auto_revert = true);
         let view = view(&running, vec![alloc("a", None, 0)]);
-        let due = deadline(&running).unwrap();
-        assert!(look(&view, &mut Memory::default(), NOW).is_empty());
-        let actions = look(&view, &mut Memory::default(), due);
+        let mut memory = Memory::default();
+        assert!(look(&view, &mut memory, NOW).is_empty());
+        let due = Timestamp(memory.deadline().unwrap().0);
+        let actions = look(&view, &mut memory, due);
+        assert_eq!(actions, look(&view, &mut Memory::default(), due), "as a new leader does");
         let [Action::Fail(update, Some(back))] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(
             update.status_description,
             "Failed due to progress deadline - rolling back to job version 0"
         );
         assert_eq!(back.priority, 1);
+    }
+
+    #[test]
+    fn the_wait_for_progress_is_as_long_when_the_clock_is_set() {
+        let (waiting, further) = (deployment(|_| {}), deployment(|group| group.healthy_allocs = 1));
+        let fails = |memory: &mut Memory, deployment, passed: i64, set: i64| {
+            let (passed, set) = (Nanos::from_secs(passed), Nanos::from_secs(set));
+            let (now, steady) = (NOW.plus(passed).plus(set), Steady(0).plus(passed));
+            !super::look(&view(deployment, Vec::new()), memory, now, steady).is_empty()
+        };
+        for set in [900, -900] {
+            let memory = &mut Memory::default();
+            assert!(!fails(memory, &waiting, 0, 0) && !fails(memory, &waiting, 59, set));
+            assert!(fails(memory, &waiting, 60, set), "set by {set} s");
+        }
+        // The state never brings a deadline forward, so progress after the clock was set back leaves it as it was.
+        let memory = &mut Memory::default();
+        assert!(!fails(memory, &waiting, 0, 0) && !fails(memory, &further, 50, -900));
+        assert!(!fails(memory, &further, 109, -900) && fails(memory, &further, 110, -900));
     }
 
     #[test]
@@ -360,12 +413,12 @@ mod tests {
             group.healthy_allocs = 1;
             group.auto_promote = true;
         });
-        assert_eq!(deadline(&canarying), None);
         let mut canary = Allocation::clone(&alloc("a", Some(true), 7));
         canary.deployment_status.as_mut().unwrap().canary = true;
         let view = view(&canarying, vec![Arc::new(canary)]);
-        let actions = look(&view, &mut Memory { handled: 7 }, NOW);
-        assert_eq!(actions, [Action::Promote]);
+        let mut memory = Memory { handled: 7, ..Memory::default() };
+        assert_eq!(look(&view, &mut memory, NOW), [Action::Promote]);
+        assert_eq!(memory.deadline(), None);
     }
 
     #[test]

@@ -56,13 +56,15 @@ pub struct Heartbeats {
     due: BTreeSet<(Timestamp, NodeId)>,
     nodes: HashMap<NodeId, Timestamp>,
     seed: Sequence,
+    /// The time of the last tick.
+    ticked: Timestamp,
 }
 
 impl Heartbeats {
     /// Nobody yet.
     pub fn new(pace: Pace, seed: u64) -> Self {
         let seed = Sequence::new(seed);
-        Self { pace, due: BTreeSet::new(), nodes: HashMap::new(), seed }
+        Self { pace, due: BTreeSet::new(), nodes: HashMap::new(), seed, ticked: Timestamp::NEVER }
     }
 
     /// A new leader knows this node from the state; it has some time to report.
@@ -115,9 +117,10 @@ impl Heartbeats {
     /// Nodes that were not heard of in time.
     ///
     /// When it is called much later than asked for, it was this server that was away: the machine slept, or its clock
-    /// was set.
+    /// was set. One that was set back would put off all that is due.
     pub fn tick(&mut self, now: Timestamp) -> Vec<NodeId> {
-        if self.deadline().is_some_and(|due| now.since(due) > OVERSLEPT) {
+        let is_set_back = std::mem::replace(&mut self.ticked, now).since(now) > OVERSLEPT;
+        if is_set_back || self.deadline().is_some_and(|due| now.since(due) > OVERSLEPT) {
             self.excuse(now);
         }
         let mut missed = Vec::new();
@@ -178,6 +181,15 @@ mod tests {
         let due = beats.deadline().unwrap();
         assert_eq!(due, woken.plus(Pace::default().failover_ttl));
         assert_eq!(beats.tick(due), ["a".into()]);
+    }
+
+    #[test]
+    fn a_node_is_not_missed_an_hour_late_when_the_clock_is_set_back() {
+        let mut beats = Heartbeats::new(Pace::default(), 1);
+        let before = NOW.plus(Nanos::from_secs(3600));
+        beats.heard("a".into(), before);
+        assert!(beats.tick(before).is_empty() && beats.tick(NOW).is_empty());
+        assert_eq!(beats.tick(NOW.plus(Pace::default().failover_ttl)), ["a".into()]);
     }
 
     #[test]

@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use tokio::sync::mpsc;
 
-use super::deployments::{Action, Memory, View, deadline, look};
+use super::deployments::{Action, Memory, View, look};
 use super::error::ServerError;
 use super::{Server, drive};
 use crate::model::allocation::DesiredTransition;
-use crate::model::{Deployment, DeploymentId, Evaluation, Timestamp};
+use crate::model::{Deployment, DeploymentId, Evaluation, Steady, Timestamp};
 use crate::state::{Intent, State};
+use crate::sys::clock;
 use crate::sys::tasks::Tasks;
 
 /// What the loop is told.
@@ -26,7 +27,7 @@ pub(super) enum Event {
 /// The loop.
 pub(super) struct Rollouts {
     memory: HashMap<DeploymentId, Memory>,
-    due: BTreeSet<(Timestamp, DeploymentId)>,
+    due: BTreeSet<(Steady, DeploymentId)>,
     /// Those whose needs are being seen to: they are looked at again when that is done.
     busy: HashSet<DeploymentId>,
     mailbox: mpsc::Sender<Event>,
@@ -62,6 +63,7 @@ pub(super) async fn run(
 
 impl Rollouts {
     fn turn(&mut self, told: impl Iterator<Item = Event>, now: Timestamp) -> Option<Timestamp> {
+        let steady = Steady(clock::steady_nanos());
         let mut ids: BTreeSet<DeploymentId> = BTreeSet::new();
         for event in told {
             let id = match event {
@@ -72,24 +74,24 @@ impl Rollouts {
                 }
                 Event::Failed(id) => {
                     self.busy.remove(&id);
-                    self.memory.remove(&id);
+                    self.memory.entry(id.clone()).and_modify(Memory::forget_handled);
                     id
                 }
             };
             ids.insert(id);
         }
-        while let Some((at, id)) = self.due.first().cloned().filter(|(at, _)| *at <= now) {
+        while let Some((at, id)) = self.due.first().cloned().filter(|(at, _)| *at <= steady) {
             self.due.remove(&(at, id.clone()));
             ids.insert(id);
         }
         let state = self.server.state();
         for id in ids {
-            self.look_at(&state, &id, now);
+            self.look_at(&state, &id, now, steady);
         }
-        self.due.first().map(|(at, _)| *at)
+        self.due.first().map(|(at, _)| now.plus(at.since(steady)))
     }
 
-    fn look_at(&mut self, state: &State, id: &DeploymentId, now: Timestamp) {
+    fn look_at(&mut self, state: &State, id: &DeploymentId, now: Timestamp, steady: Steady) {
         let Some(deployment) = state.deployment(id).filter(|deployment| deployment.is_active())
         else {
             self.memory.remove(id);
@@ -99,16 +101,16 @@ impl Rollouts {
         if self.busy.contains(id) {
             return;
         }
-        if let Some(at) = deadline(deployment).filter(|at| *at > now) {
-            self.due.insert((at, id.clone()));
-        }
         let view = View {
             deployment,
             allocs: state.allocs_by_deployment(id).cloned().collect(),
             versions: state.job_versions(&deployment.job_key()).into_iter().cloned().collect(),
         };
         let memory = self.memory.entry(id.clone()).or_default();
-        let actions = look(&view, memory, now);
+        let actions = look(&view, memory, now, steady);
+        if let Some(at) = memory.deadline().filter(|at| *at > steady) {
+            self.due.insert((at, id.clone()));
+        }
         if actions.is_empty() {
             return;
         }

@@ -55,6 +55,8 @@ until_ok "the container answers on its published port" curl -sf http://127.0.0.1
 grep -q "served inside the machine" /run/out || { say "FAILED: another page"; failed=1; }
 ok "its link is no device of systemd's" sh -c 'udevadm settle && ls -d /sys/class/net/vs* &&
   systemctl -t device --state=active >/run/devices && ! grep net-vs /run/devices'
+ok "udev runs systemd-sysctl for the bridge alone" sh -c 'runs() { udevadm test "$1" 2>/dev/null | grep systemd-sysctl; }
+  runs /sys/class/net/stead0 && ! runs /sys/class/net/vs*'
 web=$(alloc web)
 until_ok "all that should run runs" sh -c '[ "$(stead operator api /v1/allocations | grep -o "\"ClientStatus\":\"running\"" | wc -l)" = 3 ]'
 
@@ -105,6 +107,28 @@ date -s "@$(($(date +%s) - 3600))" >/dev/null
 until_ok "no longer for a clock that is set back" test -e /srv/twice
 date -s "@$(($(date +%s) + 3600))" >/dev/null
 stead job stop -purge -detach again >/dev/null
+cat >/srv/slow.hcl <<'JOB'
+job "slow" {
+  group "g" {
+    update {
+      min_healthy_time = "30s"
+    }
+    task "t" {
+      driver = "raw_exec"
+      config {
+        command = "/bin/sleep"
+        args    = ["200000"]
+      }
+    }
+  }
+}
+JOB
+stead job run -detach /srv/slow.hcl >/dev/null
+until_ok "a deployment waits for health" sh -c 'stead operator api /v1/job/slow/allocations | grep -q "\"State\":\"running\""'
+date -s "@$(($(date +%s) + 3600))" >/dev/null
+until_ok "its deadlines do not pass with a clock that is set forward" sh -c 'stead job deployments slow | grep successful'
+date -s "@$(($(date +%s) - 3600))" >/dev/null
+stead job stop -purge -detach slow >/dev/null
 # A disk on which the file system gives up, as after an error of the hardware.
 truncate --size=200M /srv/disk.img
 mkfs.ext4 -q /srv/disk.img

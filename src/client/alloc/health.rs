@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use super::lifecycle::Role;
 use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, JobType, Nanos, TaskState, Timestamp, duration};
+use crate::model::{Allocation, JobType, Nanos, Steady, TaskState, duration};
 
 /// What makes an allocation healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,13 +25,32 @@ pub struct Terms {
     pub with_checks: bool,
 }
 
+/// A task that must run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Member {
+    phase: TaskPhase,
+    started: Option<Steady>,
+}
+
+impl Member {
+    /// None for a task that health does not depend on: it has done its work, or comes after the others.
+    pub fn of(role: Role, state: &TaskState, started: Option<Steady>) -> Option<Self> {
+        let counts = match role {
+            Role::Poststop => false,
+            Role::Prestart | Role::Poststart => !state.is_successful(),
+            Role::Main | Role::PrestartSidecar | Role::PoststartSidecar => true,
+        };
+        counts.then_some(Self { phase: state.state, started })
+    }
+}
+
 /// A check that must pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gate {
     /// Its name.
     pub check: String,
     /// Since when it passes, if it does.
-    pub well_since: Option<Timestamp>,
+    pub well_since: Option<Steady>,
 }
 
 impl Terms {
@@ -67,7 +86,7 @@ pub enum Templates {
     /// This agent has not looked at them yet.
     Unknown,
     /// All are rendered, since then.
-    Rendered(Timestamp),
+    Rendered(Steady),
     /// The task keeps old files, and why.
     Broken(String),
 }
@@ -76,7 +95,7 @@ pub enum Templates {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// Look again when a task changes, at the latest at this time.
-    Undecided(Timestamp),
+    Undecided(Steady),
     /// It is.
     Healthy,
     /// It is not, and why, by task.
@@ -87,31 +106,30 @@ pub enum Verdict {
 /// such tasks have to go on for as long as those that start, from when they have the new files.
 pub fn look(
     terms: Terms,
-    since: Timestamp,
+    since: Steady,
     templates: &BTreeMap<String, Templates>,
-    tasks: &BTreeMap<String, (Role, TaskState)>,
+    tasks: &BTreeMap<String, Member>,
     gates: &[Gate],
-    now: Timestamp,
+    now: Steady,
 ) -> Verdict {
     let deadline = since.plus(terms.healthy_deadline);
-    let counted = || tasks.iter().filter(|(_, (role, state))| counts(*role, state));
-    if counted().any(|(_, (_, state))| state.state == TaskPhase::Dead) {
+    if tasks.values().any(|task| task.phase == TaskPhase::Dead) {
         // The others are not to blame.
         let mut reasons = reasons(terms, templates, tasks, &[]);
-        reasons.retain(|task, _| tasks[task].1.state == TaskPhase::Dead);
+        reasons.retain(|task, _| tasks[task].phase == TaskPhase::Dead);
         return Verdict::Unhealthy(reasons);
     }
     let gates = if terms.with_checks { gates } else { &[] };
     let mut healthy_at = None;
-    if counted().all(|(_, (_, state))| state.state == TaskPhase::Running)
+    if tasks.values().all(|task| task.phase == TaskPhase::Running)
         && gates.iter().all(|gate| gate.well_since.is_some())
-        && counted().all(|(task, _)| {
-            templates.get(task).is_none_or(|all| matches!(all, Templates::Rendered(_)))
-        })
+        && tasks
+            .keys()
+            .all(|task| templates.get(task).is_none_or(|all| matches!(all, Templates::Rendered(_))))
     {
-        let started = counted().map(|(_, (_, state))| state.started_at);
+        let started = tasks.values().filter_map(|task| task.started);
         let well = gates.iter().filter_map(|gate| gate.well_since);
-        let given = counted().filter_map(|(task, _)| match templates.get(task)? {
+        let given = tasks.keys().filter_map(|task| match templates.get(task)? {
             Templates::Rendered(at) => Some((*at).max(since)),
             Templates::Unknown | Templates::Broken(_) => None,
         });
@@ -128,18 +146,10 @@ pub fn look(
     }
 }
 
-fn counts(role: Role, state: &TaskState) -> bool {
-    match role {
-        Role::Poststop => false,
-        Role::Prestart | Role::Poststart => !state.is_successful(),
-        Role::Main | Role::PrestartSidecar | Role::PoststartSidecar => true,
-    }
-}
-
 fn reasons(
     terms: Terms,
     templates: &BTreeMap<String, Templates>,
-    tasks: &BTreeMap<String, (Role, TaskState)>,
+    tasks: &BTreeMap<String, Member>,
     gates: &[Gate],
 ) -> BTreeMap<String, String> {
     let deadline = duration::format(terms.healthy_deadline);
@@ -151,9 +161,8 @@ fn reasons(
     };
     tasks
         .iter()
-        .filter(|(_, (role, state))| counts(*role, state))
-        .map(|(task, (_, state))| {
-            let reason = match state.state {
+        .map(|(task, member)| {
+            let reason = match member.phase {
                 TaskPhase::Dead => "Unhealthy because of dead task".to_owned(),
                 TaskPhase::Pending => format!("Task not running by healthy_deadline of {deadline}"),
                 TaskPhase::Running if broken(task).is_some() => {
@@ -180,22 +189,18 @@ mod tests {
     const TERMS: Terms =
         Terms { min_healthy_time: Nanos(10), healthy_deadline: Nanos(100), with_checks: true };
 
-    fn tasks(list: &[(Role, TaskPhase, i64)]) -> BTreeMap<String, (Role, TaskState)> {
+    fn tasks(list: &[(Role, TaskPhase, i64)]) -> BTreeMap<String, Member> {
         list.iter()
             .enumerate()
-            .map(|(n, (role, state, started))| {
-                let state = TaskState {
-                    state: *state,
-                    started_at: Timestamp(*started),
-                    ..TaskState::default()
-                };
-                (format!("t{n}"), (*role, state))
+            .filter_map(|(n, (role, state, started))| {
+                let state = TaskState { state: *state, ..TaskState::default() };
+                Some((format!("t{n}"), Member::of(*role, &state, Some(Steady(*started)))?))
             })
             .collect()
     }
 
     fn at(list: &[(Role, TaskPhase, i64)], now: i64) -> Verdict {
-        look(TERMS, Timestamp(1000), &BTreeMap::new(), &tasks(list), &[], Timestamp(now))
+        look(TERMS, Steady(1000), &BTreeMap::new(), &tasks(list), &[], Steady(now))
     }
 
     #[test]
@@ -203,12 +208,12 @@ mod tests {
         let tasks = tasks(&[(Role::Main, TaskPhase::Running, 1001)]);
         let gate = |well_since| Gate { check: "web".to_owned(), well_since };
         let at = |terms, since: Option<i64>, now| {
-            let gates = [gate(since.map(Timestamp))];
-            look(terms, Timestamp(1000), &BTreeMap::new(), &tasks, &gates, Timestamp(now))
+            let gates = [gate(since.map(Steady))];
+            look(terms, Steady(1000), &BTreeMap::new(), &tasks, &gates, Steady(now))
         };
-        assert_eq!(at(TERMS, Some(1020), 1025), Verdict::Undecided(Timestamp(1030)));
+        assert_eq!(at(TERMS, Some(1020), 1025), Verdict::Undecided(Steady(1030)));
         assert_eq!(at(TERMS, Some(1020), 1030), Verdict::Healthy);
-        assert_eq!(at(TERMS, None, 1050), Verdict::Undecided(Timestamp(1100)));
+        assert_eq!(at(TERMS, None, 1050), Verdict::Undecided(Steady(1100)));
         let Verdict::Unhealthy(reasons) = at(TERMS, None, 1100) else { panic!("not unhealthy") };
         assert_eq!(reasons["t0"], "Services not healthy by deadline: web");
         let tasks_only = Terms { with_checks: false, ..TERMS };
@@ -220,18 +225,18 @@ mod tests {
         let tasks = tasks(&[(Role::Main, TaskPhase::Running, 5)]);
         let at = |templates: Option<Templates>, now| {
             let templates = templates.map(|all| ("t0".to_owned(), all)).into_iter().collect();
-            look(TERMS, Timestamp(1000), &templates, &tasks, &[], Timestamp(now))
+            look(TERMS, Steady(1000), &templates, &tasks, &[], Steady(now))
         };
         assert_eq!(at(None, 1001), Verdict::Healthy);
         // Those of before the update count from there, one that was mended from then.
         for (rendered, healthy) in [(5, 1010), (1040, 1050)] {
-            let all = || Some(Templates::Rendered(Timestamp(rendered)));
-            assert_eq!(at(all(), healthy - 1), Verdict::Undecided(Timestamp(healthy)));
+            let all = || Some(Templates::Rendered(Steady(rendered)));
+            assert_eq!(at(all(), healthy - 1), Verdict::Undecided(Steady(healthy)));
             assert_eq!(at(all(), healthy), Verdict::Healthy);
         }
-        assert_eq!(at(Some(Templates::Unknown), 1050), Verdict::Undecided(Timestamp(1100)));
+        assert_eq!(at(Some(Templates::Unknown), 1050), Verdict::Undecided(Steady(1100)));
         let broken = || Some(Templates::Broken("no `x`".to_owned()));
-        assert_eq!(at(broken(), 1050), Verdict::Undecided(Timestamp(1100)));
+        assert_eq!(at(broken(), 1050), Verdict::Undecided(Steady(1100)));
         let Verdict::Unhealthy(reasons) = at(broken(), 1100) else { panic!("not unhealthy") };
         let told = "Template not rendered by healthy_deadline of 100ns: no `x`";
         assert_eq!(reasons["t0"], told);
@@ -240,14 +245,14 @@ mod tests {
     #[test]
     fn healthy_when_the_last_task_has_run_long_enough() {
         let both = [(Role::Main, TaskPhase::Running, 1001), (Role::Main, TaskPhase::Running, 1020)];
-        assert_eq!(at(&both, 1029), Verdict::Undecided(Timestamp(1030)));
+        assert_eq!(at(&both, 1029), Verdict::Undecided(Steady(1030)));
         assert_eq!(at(&both, 1030), Verdict::Healthy);
     }
 
     #[test]
     fn a_pending_task_is_waited_for_until_the_deadline() {
         let one = [(Role::Main, TaskPhase::Pending, 1001)];
-        assert_eq!(at(&one, 1050), Verdict::Undecided(Timestamp(1100)));
+        assert_eq!(at(&one, 1050), Verdict::Undecided(Steady(1100)));
         let Verdict::Unhealthy(reasons) = at(&one, 1100) else { panic!("not unhealthy") };
         assert_eq!(reasons["t0"], "Task not running by healthy_deadline of 100ns");
     }

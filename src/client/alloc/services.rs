@@ -17,7 +17,7 @@ use crate::checks::verdict::{Action, Check, Event};
 use crate::client::site;
 use crate::client::task::order::TaskLine;
 use crate::driver::{ExecEvent, ExecRequest, TaskHandle};
-use crate::model::{AllocCheck, Allocation, CheckStatus, Registration, Task, Timestamp};
+use crate::model::{AllocCheck, Allocation, CheckStatus, Registration, Steady, Task};
 use crate::sys::report;
 
 /// So much of a script's output is kept for people.
@@ -66,13 +66,13 @@ pub(super) struct Answer {
 #[derive(Debug, Default)]
 pub(super) struct Needs {
     /// To be tended again at this time.
-    pub wake: Option<Timestamp>,
+    pub wake: Option<Steady>,
     /// Tasks to be started again, each with the reason; without a name all.
     pub restarts: Vec<(String, String)>,
 }
 
 impl Needs {
-    fn wake_at(&mut self, time: Timestamp) {
+    fn wake_at(&mut self, time: Steady) {
         site::sooner(&mut self.wake, time);
     }
 }
@@ -126,7 +126,7 @@ impl Services {
         &mut self,
         tasks: &Presences,
         lines: &BTreeMap<String, TaskLine>,
-        now: Timestamp,
+        now: Steady,
     ) -> Needs {
         let mut needs = Needs::default();
         for offer in self.offers.iter().flatten() {
@@ -159,7 +159,7 @@ impl Services {
     }
 
     /// Takes an answer into account.
-    pub(super) fn judge(&mut self, answer: Answer, alloc: &str, now: Timestamp) -> Needs {
+    pub(super) fn judge(&mut self, answer: Answer, alloc: &str, now: Steady) -> Needs {
         let mut needs = Needs::default();
         let planned = self.offers.iter().flatten().find_map(|offer| {
             let planned = offer.checks.iter().find(|planned| planned.id == answer.check)?;
@@ -193,7 +193,7 @@ impl Services {
             task: service.task.clone(),
             status: check.status(),
             status_code: code,
-            timestamp: now.0 / 1_000_000_000,
+            timestamp: site::now().0 / 1_000_000_000,
         };
         Arc::make_mut(&mut self.found).insert(answer.check, found);
         needs

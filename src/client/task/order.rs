@@ -13,7 +13,7 @@ use crate::client::error::ClientError;
 use crate::client::template::handle::Looked;
 use crate::driver::TaskHandle;
 use crate::image::Digest;
-use crate::model::{Allocation, TaskState};
+use crate::model::{Allocation, Steady, TaskState};
 
 /// What a task is told.
 #[derive(Debug)]
@@ -47,6 +47,8 @@ pub(in crate::client) type Reply = oneshot::Sender<Result<(), ClientError>>;
 pub(in crate::client) struct View {
     /// As the servers are told.
     pub state: TaskState,
+    /// When it was last started, for waits that count from then.
+    pub started: Option<Steady>,
     /// As the group's order needs it.
     pub report: Report,
     /// Its process, while there is one.

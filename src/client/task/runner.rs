@@ -67,6 +67,8 @@ struct Runner {
     /// The way back into the own mailbox, for what is told while work goes on.
     mailbox: mpsc::WeakSender<Order>,
     wake: Option<Steady>,
+    /// When it was last started.
+    started: Option<Steady>,
     /// Whether it is being killed until it has ended.
     is_forced: bool,
     /// When its process ended, which may be while no agent was there.
@@ -145,7 +147,7 @@ impl Runner {
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(found)) => {
                 work.push(Box::pin(taken_over(found.clone())));
-                let asked = Some(row.asked_at).filter(|at| !at.is_never()).map(site::to_steady);
+                let asked = Some(row.asked_at).filter(|at| !at.is_never()).map(site::recalled);
                 (Lifecycle::taken_over(terms, tracker, row.purpose, asked), Some(found))
             }
             (TaskPhase::Pending | TaskPhase::Running, None) => {
@@ -154,6 +156,7 @@ impl Runner {
         };
         let view = View {
             state: row.state.clone(),
+            started: None,
             report: Report { stand: Stand::Waiting, rounds: 0 },
             handle: None,
             running: false,
@@ -173,6 +176,7 @@ impl Runner {
             image,
             mailbox,
             wake: None,
+            started: None,
             is_forced: false,
             ended_at: None,
             preparing: CancellationToken::new(),
@@ -200,6 +204,8 @@ impl Runner {
             self.row.state.state = TaskPhase::Running;
             self.save();
         }
+        let noted = Some(self.row.state.started_at).filter(|at| !at.is_never());
+        self.started = noted.map(site::recalled);
     }
 
     /// Whether it is being killed, or something of it is left. That is finished also when the agent stops, within the
@@ -482,7 +488,7 @@ impl Runner {
         let (phase, now) = (self.life.phase(), site::now());
         let state = &mut self.row.state;
         if phase == TaskPhase::Running && state.state != TaskPhase::Running {
-            state.started_at = now;
+            (state.started_at, self.started) = (now, Some(site::steady()));
         }
         if phase == TaskPhase::Dead && state.state != TaskPhase::Dead {
             state.finished_at = self.ended_at.unwrap_or(now);
@@ -531,6 +537,7 @@ impl Runner {
         };
         let view = View {
             state: self.row.state.clone(),
+            started: self.started,
             report: Report { stand, rounds: self.life.rounds() },
             handle: self.handle.clone(),
             running: self.life.is_running(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::model::task::{ChangeScript, Template, WaitConfig};
-use crate::model::{Nanos, Timestamp};
+use crate::model::{Nanos, Steady};
 
 /// What follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,18 +62,18 @@ pub fn splay<'a>(
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gathering {
     digest: String,
-    since: Timestamp,
-    last: Timestamp,
+    since: Steady,
+    last: Steady,
 }
 
 impl Gathering {
     /// The first change since the file was written.
-    pub fn begin(digest: &str, now: Timestamp) -> Self {
+    pub fn begin(digest: &str, now: Steady) -> Self {
         Self { digest: digest.to_owned(), since: now, last: now }
     }
 
     /// What the file would hold now.
-    pub fn note(&mut self, digest: &str, now: Timestamp) {
+    pub fn note(&mut self, digest: &str, now: Steady) {
         if self.digest != digest {
             digest.clone_into(&mut self.digest);
             self.last = now;
@@ -82,7 +82,7 @@ impl Gathering {
 
     /// When it is written: nothing has changed for `min`, or `max` has passed. Consul Template: `max` is four times `min`
     /// unless it is given.
-    pub fn ends(&self, wait: &WaitConfig) -> Timestamp {
+    pub fn ends(&self, wait: &WaitConfig) -> Steady {
         let min = wait.min.unwrap_or_default();
         let max = wait.max.unwrap_or_else(|| Nanos(min.0.saturating_mul(4)));
         self.last.plus(min).min(self.since.plus(max))
@@ -96,15 +96,15 @@ mod tests {
     #[test]
     fn a_burst_is_gathered_and_never_held_back_for_ever() {
         let wait = WaitConfig { min: Some(Nanos(10)), max: Some(Nanos(25)) };
-        let mut held = Gathering::begin("a", Timestamp(100));
-        assert_eq!(held.ends(&wait), Timestamp(110));
-        held.note("a", Timestamp(105));
-        assert_eq!(held.ends(&wait), Timestamp(110), "the same again is no change");
-        held.note("b", Timestamp(109));
-        assert_eq!(held.ends(&wait), Timestamp(119));
-        held.note("c", Timestamp(118));
-        assert_eq!(held.ends(&wait), Timestamp(125));
-        assert_eq!(held.ends(&WaitConfig { max: None, ..wait }), Timestamp(128));
+        let mut held = Gathering::begin("a", Steady(100));
+        assert_eq!(held.ends(&wait), Steady(110));
+        held.note("a", Steady(105));
+        assert_eq!(held.ends(&wait), Steady(110), "the same again is no change");
+        held.note("b", Steady(109));
+        assert_eq!(held.ends(&wait), Steady(119));
+        held.note("c", Steady(118));
+        assert_eq!(held.ends(&wait), Steady(125));
+        assert_eq!(held.ends(&WaitConfig { max: None, ..wait }), Steady(128));
     }
 
     fn template(mode: &str, signal: &str) -> Template {

@@ -28,7 +28,7 @@ use crate::client::upstream::{self, Asker, Question, Told};
 use crate::driver::{TaskDirs, TaskHandle};
 use crate::model::allocation::TaskPhase;
 use crate::model::task::{ChangeScript, Template};
-use crate::model::{Allocation, Index, Nanos, Timestamp};
+use crate::model::{Allocation, Index, Nanos, Steady, Timestamp};
 use crate::sys::report::{self, Kind};
 use crate::sys::tasks::{Stop, Tasks, at_length};
 use crate::template::Dependency;
@@ -72,7 +72,7 @@ struct Runner {
     renewed: BTreeSet<String>,
     /// Files that are held back, by destination, and when the next is written.
     gathering: BTreeMap<String, Gathering>,
-    gathered: Option<Timestamp>,
+    gathered: Option<Steady>,
     /// What templates read of the task's own files.
     files: Files,
     mention: Reader,
@@ -99,7 +99,7 @@ struct Runner {
     trouble: Option<String>,
     health: watch::Sender<Looked>,
     complained: Option<String>,
-    wake: Option<Timestamp>,
+    wake: Option<Steady>,
 }
 
 /// Begins to act for the templates of a task; none when it has none.
@@ -187,12 +187,12 @@ impl Runner {
                     false
                 }
                 () = self.files.changed() => true,
-                () = site::until(self.gathered) => true,
+                () = site::until_steady(self.gathered) => true,
                 Some(()) = self.acts.next() => {
                     self.tell_next();
                     false
                 }
-                () = site::until(self.wake) => {
+                () = site::until_steady(self.wake) => {
                     self.complain();
                     self.waiting.is_some()
                 }
@@ -422,7 +422,7 @@ impl Runner {
                 let text = format!("template `{}`: write: {error}", file.destination);
                 tracing::warn!(alloc = %self.start.alloc.id, task = %self.start.task, "{text}");
                 unwritten = Some(text);
-                let again = site::now().plus(PATIENCE);
+                let again = site::steady().plus(PATIENCE);
                 site::sooner(&mut self.gathered, again);
                 continue;
             }
@@ -472,7 +472,7 @@ impl Runner {
     fn is_held_back(&mut self, file: &File) -> bool {
         let template = self.templates.iter().find(|one| one.dest_path == file.named);
         let Some(wait) = template.and_then(|template| template.wait.as_ref()) else { return false };
-        let now = site::now();
+        let now = site::steady();
         let begin = || Gathering::begin(&file.digest, now);
         let held = self.gathering.entry(file.destination.clone()).or_insert_with(begin);
         held.note(&file.digest, now);
@@ -499,9 +499,9 @@ impl Runner {
         if trouble.is_none() {
             self.complained = None;
         }
-        self.wake = trouble.is_some().then(|| site::now().plus(PATIENCE));
+        self.wake = trouble.is_some().then(|| site::steady().plus(PATIENCE));
         let health = match &trouble {
-            None => health::Templates::Rendered(site::now()),
+            None => health::Templates::Rendered(site::steady()),
             Some(why) => health::Templates::Broken(why.clone()),
         };
         self.health.send_replace((index, health));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Action, Runner};
-use crate::client::alloc::health::{self, Templates, Verdict};
+use crate::client::alloc::health::{self, Member, Templates, Verdict};
 use crate::client::alloc::lifecycle::Role;
 use crate::client::alloc::status;
 use crate::client::site;
@@ -11,7 +11,7 @@ use crate::client::task::event::Happening;
 use crate::client::task::lifecycle::Delay;
 use crate::client::task::order::{Order as TaskOrder, TaskLine};
 use crate::model::allocation::{AllocDeploymentStatus, EXPIRED};
-use crate::model::{Nanos, duration};
+use crate::model::{Nanos, Steady, Task, duration};
 
 impl Runner {
     /// Ends it where the job says that it may not go on for so long without servers.
@@ -23,7 +23,7 @@ impl Runner {
         self.site.contact.record();
         let remaining = self.site.contact.remaining(limit);
         if remaining > Nanos::ZERO {
-            self.wake_at(site::now().plus(remaining));
+            self.wake_at(site::steady().plus(remaining));
             return Vec::new();
         }
         tracing::warn!(alloc = %self.row.alloc.id, "no server answers, so it ends");
@@ -41,14 +41,9 @@ impl Runner {
         let Some(limit) = limit.filter(|_| !self.life.is_stopping() && !self.row.ended) else {
             return Vec::new();
         };
-        if self.row.began.is_never() {
-            let starts = self.lines.values().map(|line| line.view.borrow().state.started_at);
-            let Some(began) = starts.filter(|at| !at.is_never()).min() else { return Vec::new() };
-            self.row.began = began;
-            self.save();
-        }
-        let ends = self.row.began.plus(limit);
-        if site::now() < ends {
+        let Some(began) = self.began.or_else(|| self.note_beginning()) else { return Vec::new() };
+        let ends = began.plus(limit);
+        if site::steady() < ends {
             self.wake_at(ends);
             return Vec::new();
         }
@@ -58,6 +53,18 @@ impl Runner {
         let mut actions = self.told_to_all(EXPIRED, &message);
         actions.extend(self.stop(Delay::Observe));
         actions
+    }
+
+    /// Writes down when the first of its tasks started, if one has.
+    fn note_beginning(&mut self) -> Option<Steady> {
+        let start = |line: &TaskLine| {
+            let view = line.view.borrow();
+            Some((view.started?, view.state.started_at))
+        };
+        let (began, shown) = self.lines.values().filter_map(start).min()?;
+        (self.began, self.row.began) = (Some(began), shown);
+        self.save();
+        self.began
     }
 
     /// How the templates are that the servers changed under running tasks.
@@ -78,16 +85,12 @@ impl Runner {
             return;
         }
         let Some(group) = self.row.alloc.group() else { return };
-        let states = self.task_states();
-        let tasks = group
-            .tasks
-            .iter()
-            .filter_map(|task| {
-                Some((task.name.clone(), (Role::of(task), states.get(&task.name)?.clone())))
-            })
-            .collect();
-        let now = site::now();
-        let since = self.row.since;
+        let member = |task: &Task| {
+            let view = self.lines.get(&task.name)?.view.borrow();
+            Some((task.name.clone(), Member::of(Role::of(task), &view.state, view.started)?))
+        };
+        let tasks = group.tasks.iter().filter_map(member).collect();
+        let (since, now) = (self.since, site::steady());
         let verdict =
             health::look(terms, since, &self.rewritten(), &tasks, &self.services.gates(), now);
         let healthy = match verdict {
@@ -109,7 +112,7 @@ impl Runner {
         let canary = self.row.alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
         self.row.health = Some(AllocDeploymentStatus {
             healthy: Some(healthy),
-            timestamp: now,
+            timestamp: site::now(),
             canary,
             modify_index: 0,
         });

@@ -34,7 +34,7 @@ use crate::client::task::prepare::Attached;
 use crate::client::task::restart::Ending;
 use crate::client::task::runner as task_runner;
 use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, Steady, TaskState, Timestamp};
+use crate::model::{Allocation, Steady, TaskState};
 use crate::sys::report;
 use crate::sys::tasks::{Stop, Tasks};
 
@@ -64,6 +64,9 @@ struct Runner {
     changed: Arc<Notify>,
     tasks_changed: Arc<Notify>,
     wake: Option<Steady>,
+    /// [`AllocRow::since`] and [`AllocRow::began`], by the clock of waits.
+    since: Steady,
+    began: Option<Steady>,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     told: Option<Allocation>,
     /// Whether what the tasks share is being made.
@@ -135,6 +138,8 @@ impl Runner {
         Self {
             dir: AllocDir::new(&site.settings.alloc_dir, &row.alloc.id),
             board,
+            since: site::recalled(row.since),
+            began: Some(row.began).filter(|at| !at.is_never()).map(site::recalled),
             row,
             life,
             lines,
@@ -197,7 +202,7 @@ impl Runner {
                 Some(done) = self.work.next() => self.completed(done),
                 () = self.tasks_changed.notified() => self.look(),
                 answer = self.services.next() => {
-                    let needs = self.services.judge(answer, &self.row.alloc.name, site::now());
+                    let needs = self.services.judge(answer, &self.row.alloc.name, site::steady());
                     self.serve(needs).await;
                     Vec::new()
                 }
@@ -207,7 +212,7 @@ impl Runner {
                 }
             };
             self.act_all(actions).await;
-            let needs = self.services.tend(&self.presences(), &self.lines, site::now());
+            let needs = self.services.tend(&self.presences(), &self.lines, site::steady());
             self.serve(needs).await;
             let mut actions = self.watch_contact();
             actions.extend(self.watch_age());
@@ -267,7 +272,7 @@ impl Runner {
             let differ = groups.is_some_and(|(new, old)| !new.has_templates_of(old));
             self.row.rewritten = is_unproven || differ;
             self.row.health = None;
-            self.row.since = site::now();
+            (self.row.since, self.since) = (site::now(), site::steady());
         }
         // Servers that restored a snapshot remember how it was then.
         let was_unwanted = self.row.alloc.is_server_terminal();
@@ -455,7 +460,7 @@ impl Runner {
                 return;
             }
             Action::WakeAt(time) => {
-                site::sooner(&mut self.wake, time);
+                self.wake_at(time);
                 return;
             }
             // What is being made is undone when it is there.
@@ -470,8 +475,8 @@ impl Runner {
         }
     }
 
-    fn wake_at(&mut self, time: Timestamp) {
-        site::sooner(&mut self.wake, site::to_steady(time));
+    fn wake_at(&mut self, time: Steady) {
+        site::sooner(&mut self.wake, time);
     }
 
     fn task_states(&self) -> BTreeMap<String, TaskState> {
