@@ -198,6 +198,7 @@ fn main() {
         }
     }
     unrelated();
+    table::load("after");
 }
 
 /// The same evaluation on a cluster with and without many allocations of other jobs.

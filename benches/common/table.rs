@@ -1,5 +1,7 @@
 //! How figures are printed, and judged.
 
+use std::sync::OnceLock;
+
 /// `12.3`, `1234`, or a dash for what was not measured.
 pub(crate) fn show(figure: Option<f64>) -> String {
     match figure {
@@ -32,10 +34,24 @@ pub(crate) fn row(cells: &[String]) {
     println!("| {} |", cells.join(" | "));
 }
 
-/// How busy the machine is: figures of a busy one are worth less than their ratios.
+/// How busy the machine is: figures of a busy one are worth less than their ratios. From the second time on also what a
+/// virtual machine's host gave to others meanwhile, which no load shows: with a quarter stolen, `api` finds a fifth of its figures.
 pub(crate) fn load(when: &str) {
+    static FIRST: OnceLock<(f64, f64)> = OnceLock::new();
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let words: Vec<&str> = text.split(' ').take(3).collect();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
-    println!("load {when}: {} on {cores} cores", words.join(" "));
+    let (stolen, all) = ticks();
+    let first = FIRST.get_or_init(|| (stolen, all));
+    let share = (all > first.1).then(|| 100.0 * (stolen - first.0) / (all - first.1));
+    let share = share.map(|share| format!("; {share:.0} % of their time was stolen"));
+    println!("load {when}: {} on {cores} cores{}", words.join(" "), share.unwrap_or_default());
+}
+
+/// The steal time of all processors, and all their time (proc(5), the first eight figures of `/proc/stat`).
+fn ticks() -> (f64, f64) {
+    let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let figures = text.split_whitespace().skip(1).take(8);
+    let figures: Vec<f64> = figures.filter_map(|figure| figure.parse().ok()).collect();
+    (figures.last().copied().unwrap_or_default(), figures.iter().sum())
 }
