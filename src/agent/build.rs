@@ -18,6 +18,7 @@ use super::local::OwnNode;
 use super::root::{LOCK, SOCKET};
 use super::rpc::authority::{Authority, named_by, names_another};
 use super::rpc::joining;
+use super::rpc::renewed::Renewed;
 use super::rpc::renewing;
 use super::rpc::tls::Tls;
 use super::wire::{self, Wire};
@@ -341,7 +342,7 @@ async fn start_client(
 
 fn serve(
     routes: &Router,
-    (listeners, tls): (Vec<TcpListener>, Option<TlsAcceptor>),
+    (listeners, tls): (Vec<TcpListener>, Option<Arc<Renewed<TlsAcceptor>>>),
     tasks: &Tasks,
     stop: &Stop,
 ) -> Stop {
@@ -351,7 +352,7 @@ fn serve(
         match &tls {
             None => tasks.spawn("http", http::serve(listener, routes, stop)),
             Some(tls) => {
-                let secured = Secured(listener, tls.clone());
+                let secured = Secured(listener, Arc::clone(tls));
                 tasks.spawn("https", http::serve(secured, routes, stop));
             }
         }

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use ::http::Extensions;
+use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
 use super::rpc::renewed::Renewed;
-use super::rpc::tls::{TlsError, certificates};
+use super::rpc::tls::{TlsError, authorities, certified_key};
 use crate::http::Listener;
 
 /// Files in PEM.
@@ -30,9 +31,15 @@ pub struct HttpsFiles {
 }
 
 impl HttpsFiles {
-    /// Reads them.
-    pub(super) fn acceptor(&self) -> Result<TlsAcceptor, TlsError> {
-        let own = Renewed::open(&self.cert, &self.key)?;
+    /// Reads them, now and whenever they have changed.
+    pub(super) fn acceptor(&self) -> Result<Arc<Renewed<TlsAcceptor>>, TlsError> {
+        let files = self.clone();
+        let paths = [&self.cert, &self.key].into_iter().chain(&self.clients);
+        Renewed::open(paths, move || files.read()).map(Arc::new)
+    }
+
+    fn read(&self) -> Result<TlsAcceptor, TlsError> {
+        let own = Arc::new(SingleCertAndKey::from(certified_key(&self.cert, &self.key)?));
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
@@ -44,11 +51,7 @@ impl HttpsFiles {
         let config = match &self.clients {
             None => config.with_no_client_auth(),
             Some(path) => {
-                let mut roots = RootCertStore::empty();
-                for authority in certificates(path)? {
-                    let added = roots.add(authority);
-                    added.map_err(|error| TlsError::Authority(path.clone(), error))?;
-                }
+                let roots = authorities(path)?;
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
                 config.with_client_cert_verifier(verifier.build().map_err(TlsError::Verifier)?)
             }
@@ -60,14 +63,14 @@ impl HttpsFiles {
 }
 
 /// A listener whose connections are secured.
-pub(super) struct Secured(pub(super) TcpListener, pub(super) TlsAcceptor);
+pub(super) struct Secured(pub(super) TcpListener, pub(super) Arc<Renewed<TlsAcceptor>>);
 
 impl Listener for Secured {
     type Stream = Connection;
 
     async fn next(&self) -> io::Result<Connection> {
         let stream = Listener::next(&self.0).await?;
-        Ok(Connection::Shaking(Box::new(self.1.accept(stream))))
+        Ok(Connection::Shaking(Box::new(self.1.newest().accept(stream))))
     }
 
     fn mark(connection: &Connection) -> Extensions {

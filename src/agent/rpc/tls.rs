@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -82,11 +83,54 @@ pub(super) enum Role {
 /// TLS of this agent.
 #[derive(Clone)]
 pub(in crate::agent) struct Tls {
-    acceptor: Arc<ServerConfig>,
-    forward: Arc<ClientConfig>,
-    reverse: Arc<ClientConfig>,
+    sides: Arc<Renewed<Sides>>,
     names: Names,
     files: Arc<TlsFiles>,
+}
+
+/// How connections are secured, by the files as they were at one time.
+#[derive(Clone)]
+struct Sides {
+    acceptor: TlsAcceptor,
+    forward: TlsConnector,
+    reverse: TlsConnector,
+}
+
+impl Sides {
+    fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+        let roots = Arc::new(authorities(&files.ca)?);
+        let own = Arc::new(SingleCertAndKey::from(certified_key(&files.cert, &files.key)?));
+        let unusable = |source| TlsError::Certificate {
+            cert: files.cert.clone(),
+            key: files.key.clone(),
+            source,
+        };
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
+        // Who is about to join has no certificate yet, and may do nothing but ask for one.
+        let verifier = if files.is_own { verifier.allow_unauthenticated() } else { verifier };
+        let verifier = verifier.build().map_err(TlsError::Verifier)?;
+        let mut acceptor = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()
+            .map_err(unusable)?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::<SingleCertAndKey>::clone(&own));
+        acceptor.alpn_protocols = vec![FORWARD.to_vec(), REVERSE.to_vec()];
+        let mut forward = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(unusable)?
+            .with_root_certificates(roots)
+            .with_client_cert_resolver(own);
+        forward.alpn_protocols = vec![FORWARD.to_vec()];
+        let mut reverse = forward.clone();
+        reverse.alpn_protocols = vec![REVERSE.to_vec()];
+        Ok(Self {
+            acceptor: Arc::new(acceptor).into(),
+            forward: Arc::new(forward).into(),
+            reverse: Arc::new(reverse).into(),
+        })
+    }
 }
 
 /// The names of a region's certificates.
@@ -163,59 +207,25 @@ impl Tls {
     /// Reads the files, whatever the certificate is for.
     pub(super) fn unchecked(files: &TlsFiles, region: &str) -> Result<Self, TlsError> {
         let names = Names::of(region)?;
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates(&files.ca)? {
-            let added = roots.add(certificate);
-            added.map_err(|error| TlsError::Authority(files.ca.clone(), error))?;
-        }
-        let roots = Arc::new(roots);
-        let own = Renewed::open(&files.cert, &files.key)?;
-        let unusable = |source| TlsError::Certificate {
-            cert: files.cert.clone(),
-            key: files.key.clone(),
-            source,
-        };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        // Who is about to join has no certificate yet, and may do nothing but ask for one.
-        let verifier = if files.is_own { verifier.allow_unauthenticated() } else { verifier };
-        let verifier = verifier.build().map_err(TlsError::Verifier)?;
-        let mut acceptor = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .map_err(unusable)?
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::<Renewed>::clone(&own));
-        acceptor.alpn_protocols = vec![FORWARD.to_vec(), REVERSE.to_vec()];
-        let mut forward = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(unusable)?
-            .with_root_certificates(roots)
-            .with_client_cert_resolver(own);
-        forward.alpn_protocols = vec![FORWARD.to_vec()];
-        let mut reverse = forward.clone();
-        reverse.alpn_protocols = vec![REVERSE.to_vec()];
-        Ok(Self {
-            acceptor: Arc::new(acceptor),
-            forward: Arc::new(forward),
-            reverse: Arc::new(reverse),
-            names,
-            files: Arc::new(files.clone()),
-        })
+        let files = Arc::new(files.clone());
+        let read = Arc::clone(&files);
+        let sides =
+            Renewed::open([&files.ca, &files.cert, &files.key], move || Sides::read(&read))?;
+        Ok(Self { sides: Arc::new(sides), names, files })
     }
 
     pub(super) fn acceptor(&self) -> TlsAcceptor {
-        TlsAcceptor::from(Arc::clone(&self.acceptor))
+        self.sides.newest().acceptor
     }
 
     /// To make calls.
     pub(super) fn forward(&self) -> TlsConnector {
-        TlsConnector::from(Arc::clone(&self.forward))
+        self.sides.newest().forward
     }
 
     /// To be called on.
     pub(super) fn reverse(&self) -> TlsConnector {
-        TlsConnector::from(Arc::clone(&self.reverse))
+        self.sides.newest().reverse
     }
 
     /// The name every server's certificate has.
@@ -303,9 +313,29 @@ fn check_own(
     Err(TlsError::Role { path: files.cert.clone(), names, role, region: region.to_owned() })
 }
 
-pub(in crate::agent) fn certificates(
-    path: &Path,
-) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+/// The certificate in one file with the key in another.
+pub(in crate::agent) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
+    let secret = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsError::File {
+        path: key.to_owned(),
+        what: "a private key",
+        source,
+    })?;
+    let provider = rustls::crypto::ring::default_provider();
+    CertifiedKey::from_der(certificates(cert)?, secret, &provider).map_err(|source| {
+        TlsError::Certificate { cert: cert.to_owned(), key: key.to_owned(), source }
+    })
+}
+
+/// All authorities in a file: there are two while one takes the place of another.
+pub(in crate::agent) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(path)? {
+        roots.add(certificate).map_err(|error| TlsError::Authority(path.to_owned(), error))?;
+    }
+    Ok(roots)
+}
+
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let failed = |source| TlsError::File { path: path.to_owned(), what: "certificates", source };
     let found = CertificateDer::pem_file_iter(path)
         .map_err(failed)?

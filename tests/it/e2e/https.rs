@@ -55,4 +55,17 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
     std::fs::remove_file(&key).unwrap();
     make(&["cert", "create", "-server", "-additional-dnsname", "new.example"]);
     eventually("the new certificate is shown", || ask(&renamed).status.success().then_some(()));
+
+    let (old, old_key) = (file("old.crt"), file("old.key"));
+    std::fs::rename(&own, &old).unwrap();
+    std::fs::rename(&own_key, &old_key).unwrap();
+    for path in [&cert, &key, &ca, &file("nomad-agent-ca-key.pem")] {
+        std::fs::remove_file(path).unwrap();
+    }
+    make(&["ca", "create"]);
+    make(&["cert", "create", "-server"]);
+    make(&["cert", "create", "-cli"]);
+    eventually("the new authority counts", || ask(&shown).status.success().then_some(()));
+    let of_before = ask(&["-client-cert", &old, "-client-key", &old_key]);
+    assert!(!of_before.status.success(), "the old one does not");
 }

@@ -2,6 +2,7 @@
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::super::call::Line;
 use super::super::node_calls::Leased;
 use super::super::{call, whole};
 use super::world::{PATIENCE, World, proof};
@@ -58,6 +59,25 @@ async fn a_certificate_without_a_role_is_told_which_it_needs() {
         }
     }
     assert_eq!(world.server.state().nodes().count(), 0);
+    world.end().await;
+}
+
+#[tokio::test]
+async fn both_sides_take_a_new_authority_without_a_restart() {
+    let mut world = World::new().await;
+    let client = world.tls("client.global.nomad");
+    world.authority = world.authority.replaced();
+    let is_heard = async |number| {
+        let Ok(line) = Line::dial(&world.address, &client, &world.tasks).await else {
+            return false;
+        };
+        world.register(&line, &proof(number, "own")).await.is_ok()
+    };
+    assert!(is_heard(1).await);
+    drop(world.tls("server.global.nomad"));
+    assert!(!is_heard(2).await, "only the server has the new files");
+    drop(world.tls("client.global.nomad"));
+    assert!(is_heard(3).await);
     world.end().await;
 }
 

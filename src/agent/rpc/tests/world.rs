@@ -65,6 +65,11 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem, dir: tempfile::tempdir().unwrap() }
     }
 
+    /// Another one that writes over the files of this one.
+    pub(super) fn replaced(self) -> Self {
+        Self { dir: self.dir, ..Self::new() }
+    }
+
     fn files(&self, name: &str) -> TlsFiles {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
