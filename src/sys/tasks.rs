@@ -47,6 +47,9 @@ impl<F: Future<Output: Send> + Send + 'static> Drop for Persistent<'_, F> {
 
 /// More workers than this no agent keeps busy.
 const WORKERS: usize = 8;
+/// How long idle threads for [`blocking`] work are kept: for good. Tokio panics when it has none and the machine is out of processes;
+/// with one, work waits its turn, and tasks can still be ended.
+const KEPT: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The runtime of an agent, with a worker for every two processors. A request passes through many small tasks, one after the
 /// other: a second worker that wakes up to take them over has to fetch all that they touch, which costs more than it saves
@@ -55,7 +58,10 @@ const WORKERS: usize = 8;
 pub fn runtime() -> io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = (processors / 2).clamp(1, WORKERS);
-    Builder::new_multi_thread().worker_threads(workers).enable_all().build()
+    let mut builder = Builder::new_multi_thread();
+    let runtime = builder.worker_threads(workers).thread_keep_alive(KEPT).enable_all().build()?;
+    drop(runtime.spawn_blocking(|| ()));
+    Ok(runtime)
 }
 
 /// Workers for the other half of the processors, made when they are first wanted and kept until [`shut_down`]. As a runtime of

@@ -199,3 +199,56 @@ fn an_agent_that_can_hardly_open_a_file_says_so_with_its_node() {
     allow_files(agent.pid(), 20_000);
     says("The agent can open files again");
 }
+
+/// A cgroup that limits the processes of an agent.
+struct Pids(PathBuf);
+
+impl Pids {
+    fn of(agent: &Agent) -> Self {
+        let v1 = Path::new("/sys/fs/cgroup/pids");
+        let root = if v1.exists() { v1 } else { Path::new("/sys/fs/cgroup") };
+        let pids = Self(root.join(format!("stead-test-pids-{}", agent.pid())));
+        std::fs::create_dir(&pids.0).unwrap();
+        std::fs::write(pids.0.join("cgroup.procs"), agent.pid().to_string()).unwrap();
+        pids
+    }
+
+    fn allow(&self, most: &str) {
+        std::fs::write(self.0.join("pids.max"), most).unwrap();
+    }
+}
+
+impl Drop for Pids {
+    fn drop(&mut self) {
+        eventually("its cgroup is empty", || {
+            for pid in std::fs::read_to_string(self.0.join("cgroup.procs")).unwrap().lines() {
+                // It may have ended.
+                drop(std::fs::write(self.0.with_file_name("cgroup.procs"), pid));
+            }
+            std::fs::remove_dir(&self.0).ok()
+        });
+    }
+}
+
+#[test]
+fn tasks_start_when_the_machine_has_processes_again() {
+    if !is_root("tasks_start_when_the_machine_has_processes_again") {
+        return;
+    }
+    let agent = Agent::start();
+    let pids = Pids::of(&agent);
+    pids.allow("1");
+    let limited = std::time::Instant::now();
+    eventually("tokio would have let its idle threads go", || {
+        (limited.elapsed().as_secs() > 10).then_some(())
+    });
+    let eager = "reschedule {\n delay = \"5s\"\n}\nrestart {\n delay = \"1s\"\n}\nephemeral_disk {";
+    let job = agent.job("web.hcl", &JOB.replace("ephemeral_disk {", eager));
+    agent.ok(&["job", "run", "-detach", &job]);
+    eventually("the node says what it lacks", || {
+        assert!(!agent.log().contains("panicked"));
+        agent.ok(&["node", "status", "-self"]).contains("short of processes").then_some(())
+    });
+    pids.allow("max");
+    agent.alloc_with("web", "running");
+}
