@@ -42,7 +42,8 @@ pub struct Memory {
     waits: BTreeMap<String, Wait>,
 }
 
-/// A wait for progress. The state has its end by the wall clock; a clock that is set must not fail a deployment, nor keep it going.
+/// A wait for progress. It lasts the whole `progress_deadline` from when this leader learns of it. The state has an end by the wall
+/// clock, for people: but neither a clock that is set nor a time in which nobody led is a reason to take a job back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Wait {
     /// The group's deadline and healthy allocations when it began: with others there is another wait.
@@ -61,13 +62,12 @@ impl Memory {
         self.handled = 0;
     }
 
-    fn renew_waits(&mut self, deployment: &Deployment, now: Timestamp, steady: Steady) {
+    fn renew_waits(&mut self, deployment: &Deployment, now: Steady) {
         let before = std::mem::take(&mut self.waits);
         for (name, group) in deployment.task_groups.iter().filter(|(_, one)| lacks_progress(one)) {
             let of = (group.require_progress_by, group.healthy_allocs);
-            let left = group.require_progress_by.since(now).min(group.progress_deadline);
             let same = before.get(name).copied().filter(|wait| wait.of == of);
-            let wait = same.unwrap_or_else(|| Wait { of, ends: steady.plus(left) });
+            let wait = same.unwrap_or_else(|| Wait { of, ends: now.plus(group.progress_deadline) });
             self.waits.insert(name.clone(), wait);
         }
     }
@@ -86,8 +86,8 @@ pub enum Action {
     Fail(DeploymentStatusUpdate, Option<Box<Job>>),
 }
 
-/// What the deployment needs now, which is given by both clocks.
-pub fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp, steady: Steady) -> Vec<Action> {
+/// What the deployment needs now.
+pub fn look(view: &View<'_>, memory: &mut Memory, now: Steady) -> Vec<Action> {
     let deployment = view.deployment;
     match deployment.status {
         DeploymentStatus::Running | DeploymentStatus::Initializing => {}
@@ -102,8 +102,8 @@ pub fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp, steady: Steady
             return Vec::new();
         }
     }
-    memory.renew_waits(deployment, now, steady);
-    let is_late = memory.deadline().is_some_and(|ends| ends <= steady);
+    memory.renew_waits(deployment, now);
+    let is_late = memory.deadline().is_some_and(|ends| ends <= now);
     if let Some(why) = is_late.then_some(Why::NoProgress).or_else(|| lost_cause(view)) {
         return vec![fail(view, why)];
     }
@@ -280,18 +280,13 @@ mod tests {
     use crate::model::allocation::AllocDeploymentStatus;
     use crate::model::{ClientStatus, Nanos};
 
-    const NOW: Timestamp = Timestamp(1_000_000_000_000);
-
-    /// On a machine whose clock nobody sets.
-    fn look(view: &View<'_>, memory: &mut Memory, now: Timestamp) -> Vec<Action> {
-        super::look(view, memory, now, Steady(now.0))
-    }
+    const NOW: Steady = Steady(1_000_000_000_000);
 
     fn deployment(change: impl FnOnce(&mut DeploymentState)) -> Deployment {
         let mut group = DeploymentState {
             desired_total: 2,
             progress_deadline: Nanos::from_secs(60),
-            require_progress_by: NOW.plus(Nanos::from_secs(60)),
+            require_progress_by: Timestamp(1),
             ..DeploymentState::default()
         };
         change(&mut group);
@@ -368,9 +363,9 @@ mod tests {
         let view = view(&running, vec![alloc("a", None, 0)]);
         let mut memory = Memory::default();
         assert!(look(&view, &mut memory, NOW).is_empty());
-        let due = Timestamp(memory.deadline().unwrap().0);
+        let due = memory.deadline().unwrap();
         let actions = look(&view, &mut memory, due);
-        assert_eq!(actions, look(&view, &mut Memory::default(), due), "as a new leader does");
+        assert!(look(&view, &mut Memory::default(), due).is_empty(), "a new leader waits anew");
         let [Action::Fail(update, Some(back))] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(
             update.status_description,
@@ -380,22 +375,15 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_for_progress_is_as_long_when_the_clock_is_set() {
+    fn progress_begins_another_wait_whatever_the_wall_clock_says() {
         let (waiting, further) = (deployment(|_| {}), deployment(|group| group.healthy_allocs = 1));
-        let fails = |memory: &mut Memory, deployment, passed: i64, set: i64| {
-            let (passed, set) = (Nanos::from_secs(passed), Nanos::from_secs(set));
-            let (now, steady) = (NOW.plus(passed).plus(set), Steady(0).plus(passed));
-            !super::look(&view(deployment, Vec::new()), memory, now, steady).is_empty()
+        let mut memory = Memory::default();
+        let mut fails = |deployment, passed| {
+            let now = NOW.plus(Nanos::from_secs(passed));
+            !look(&view(deployment, Vec::new()), &mut memory, now).is_empty()
         };
-        for set in [900, -900] {
-            let memory = &mut Memory::default();
-            assert!(!fails(memory, &waiting, 0, 0) && !fails(memory, &waiting, 59, set));
-            assert!(fails(memory, &waiting, 60, set), "set by {set} s");
-        }
-        // The state never brings a deadline forward, so progress after the clock was set back leaves it as it was.
-        let memory = &mut Memory::default();
-        assert!(!fails(memory, &waiting, 0, 0) && !fails(memory, &further, 50, -900));
-        assert!(!fails(memory, &further, 109, -900) && fails(memory, &further, 110, -900));
+        assert!(!fails(&waiting, 0) && !fails(&waiting, 40) && !fails(&further, 50));
+        assert!(!fails(&further, 109) && fails(&further, 110));
     }
 
     #[test]
@@ -426,6 +414,6 @@ mod tests {
         let mut paused = deployment(|group| group.progress_deadline = Nanos::ZERO);
         paused.status = DeploymentStatus::Paused;
         let view = view(&paused, vec![alloc("a", Some(false), 7)]);
-        assert!(look(&view, &mut Memory::default(), Timestamp(i64::MAX)).is_empty());
+        assert!(look(&view, &mut Memory::default(), Steady(i64::MAX)).is_empty());
     }
 }

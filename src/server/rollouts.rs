@@ -86,12 +86,12 @@ impl Rollouts {
         }
         let state = self.server.state();
         for id in ids {
-            self.look_at(&state, &id, now, steady);
+            self.look_at(&state, &id, steady);
         }
         self.due.first().map(|(at, _)| now.plus(at.since(steady)))
     }
 
-    fn look_at(&mut self, state: &State, id: &DeploymentId, now: Timestamp, steady: Steady) {
+    fn look_at(&mut self, state: &State, id: &DeploymentId, now: Steady) {
         let Some(deployment) = state.deployment(id).filter(|deployment| deployment.is_active())
         else {
             self.memory.remove(id);
@@ -107,8 +107,8 @@ impl Rollouts {
             versions: state.job_versions(&deployment.job_key()).into_iter().cloned().collect(),
         };
         let memory = self.memory.entry(id.clone()).or_default();
-        let actions = look(&view, memory, now, steady);
-        if let Some(at) = memory.deadline().filter(|at| *at > steady) {
+        let actions = look(&view, memory, now);
+        if let Some(at) = memory.deadline().filter(|at| *at > now) {
             self.due.insert((at, id.clone()));
         }
         if actions.is_empty() {

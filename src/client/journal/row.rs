@@ -28,7 +28,7 @@ pub struct AllocRow {
     pub health: Option<AllocDeploymentStatus>,
     /// What the catalogue was last told that it offers.
     pub services: Vec<Registration>,
-    /// When the node was given it.
+    /// When the node was given it. Agents of earlier versions count its health from then.
     pub since: Timestamp,
     /// Whether it was given other templates then, which its tasks have to bear for as long as anything new.
     pub rewritten: bool,

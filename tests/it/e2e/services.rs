@@ -203,3 +203,25 @@ job "old" {
     agent.ok(&["job", "run", &job]);
     assert_eq!(agent.api("/v1/service/old")[0]["JobID"], "old");
 }
+
+#[test]
+fn the_time_without_an_agent_does_not_fail_a_deployment() {
+    if !is_root("the_time_without_an_agent_does_not_fail_a_deployment") {
+        return;
+    }
+    let mut agent = agent();
+    let path = job(&agent, "/", "");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let hurried = [("\"0s\"", "\"3s\""), ("\"30s\"", "\"12s\""), ("\"31s\"", "\"13s\"")];
+    let text = hurried.iter().fold(text, |text, (from, to)| text.replace(from, to));
+    agent.ok(&["job", "run", "-detach", &agent.job("web.hcl", &text)]);
+    agent.alloc_with("web", "running");
+    agent.kill();
+    let killed = std::time::Instant::now();
+    eventually("both deadlines have passed", || (killed.elapsed().as_secs() >= 13).then_some(()));
+    agent.launch();
+    let status = eventually("the deployment is over", || {
+        Some(agent.api("/v1/job/web/deployment")["Status"].clone()).filter(|is| is != "running")
+    });
+    assert_eq!(status, "successful");
+}

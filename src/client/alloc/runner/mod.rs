@@ -64,8 +64,9 @@ struct Runner {
     changed: Arc<Notify>,
     tasks_changed: Arc<Notify>,
     wake: Option<Steady>,
-    /// [`AllocRow::since`] and [`AllocRow::began`], by the clock of waits.
+    /// Since when its health is watched. Nomad: a new agent begins anew, as nobody saw it for a while and its checks start afresh.
     since: Steady,
+    /// [`AllocRow::began`], by the clock of waits.
     began: Option<Steady>,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     told: Option<Allocation>,
@@ -138,7 +139,7 @@ impl Runner {
         Self {
             dir: AllocDir::new(&site.settings.alloc_dir, &row.alloc.id),
             board,
-            since: site::recalled(row.since),
+            since: site::steady(),
             began: Some(row.began).filter(|at| !at.is_never()).map(site::recalled),
             row,
             life,
