@@ -94,6 +94,9 @@ pub(super) struct Actor {
     reach: watch::Sender<Reach>,
     /// Links that the kernel should have removed by a certain time, the earliest first.
     lingering: Vec<(Instant, String)>,
+    /// Ports that another program has, each alone in a plan, and when they are tried again.
+    unheld: Vec<NetworkPlan>,
+    hold_at: Option<Instant>,
     /// A probe under way, and the time of the last one.
     probe: Option<Probe>,
     redirected: Redirected,
@@ -134,6 +137,8 @@ impl Actor {
             watching: None,
             reach,
             lingering: Vec::new(),
+            unheld: Vec::new(),
+            hold_at: None,
             probe: None,
             redirected: Redirected::default(),
             probed_at: None,
@@ -165,6 +170,7 @@ impl Actor {
             }
             let now = clock::monotonic();
             self.remove_lingering(now);
+            self.hold_what_is_free(now);
             self.look_at_probe(now);
             self.redirected.begin(now);
         }
@@ -187,7 +193,7 @@ impl Actor {
     fn next_due(&self) -> Option<Instant> {
         let link = self.lingering.first().map(|(due, _)| *due);
         let probe = self.probe.as_ref().map(Probe::due);
-        link.into_iter().chain(probe).chain(self.redirected.due()).min()
+        link.into_iter().chain(probe).chain(self.hold_at).chain(self.redirected.due()).min()
     }
 
     fn serve(&mut self, request: Request) {

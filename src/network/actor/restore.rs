@@ -1,13 +1,19 @@
 //! ◇ Taking over from an agent that ended.
 
 use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use super::super::error::NetworkError;
+use super::super::hold::{self, Held};
 use super::super::link::Link;
 use super::super::request::{Attachment, NetworkPlan, Published};
 use super::super::{Restored, netns, rules};
 use super::setup::serve_ports;
-use super::{Actor, Alloc};
+use super::{Actor, Alloc, log};
+use crate::sys::clock;
+
+/// How often a port that another program has is tried: the kernel tells nobody when it is free.
+const HOLD_AGAIN: Duration = Duration::from_secs(2);
 
 impl Actor {
     /// Takes over what an earlier agent made for `plans`, and removes what nobody wants.
@@ -115,22 +121,49 @@ impl Actor {
     }
 
     /// While no agent ran, somebody may have bound a port. The kernel still redirects what comes from elsewhere, so the allocation goes
-    /// on; it is only told.
+    /// on; it is told, and the port is held when it is free again.
     pub(super) fn hold_again(&mut self, restored: &mut Restored) {
         let plans = self.allocs.values().flat_map(|alloc| alloc.plan.each_address());
         for plan in plans.collect::<Vec<_>>() {
-            if let Err(error) = self.hold_more(&plan.alloc_id, &plan) {
-                restored.unheld.push((plan.alloc_id, error));
+            if let Err(error) = self.hold_more(&plan) {
+                restored.unheld.push((plan.alloc_id.clone(), error));
+                self.hold_later(plan);
             }
         }
     }
 
     /// Holds the ports of `plan` beside those that the allocation has.
-    fn hold_more(&mut self, id: &str, plan: &NetworkPlan) -> Result<(), NetworkError> {
+    fn hold_more(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
         if plan.address().is_none() || plan.ports.is_empty() {
             return Ok(());
         }
         let held = self.bind(plan)?;
+        self.keep_held(plan, held)
+    }
+
+    fn hold_later(&mut self, plan: NetworkPlan) {
+        self.unheld.push(plan);
+        self.hold_at.get_or_insert_with(|| clock::monotonic() + HOLD_AGAIN);
+    }
+
+    /// Tries again what others had, when it is time.
+    pub(super) fn hold_what_is_free(&mut self, now: Instant) {
+        if self.hold_at.take_if(|due| *due <= now).is_none() {
+            return;
+        }
+        for plan in std::mem::take(&mut self.unheld) {
+            match hold::bind_all(&plan, self.with_v6) {
+                Ok(held) => match self.keep_held(&plan, held) {
+                    Ok(()) => tracing::info!(alloc = %plan.alloc_id, "a port of it is held again"),
+                    Err(error) => log(&error),
+                },
+                Err(_) => self.hold_later(plan),
+            }
+        }
+    }
+
+    fn keep_held(&mut self, plan: &NetworkPlan, held: Vec<Held>) -> Result<(), NetworkError> {
+        let id = &plan.alloc_id;
         let known = self.allocs.get(id).and_then(|alloc| alloc.ports.clone());
         let tasks = known.unwrap_or_else(|| self.port_tasks());
         serve_ports(plan, held, &tasks)?;
@@ -159,10 +192,15 @@ impl Actor {
         }
         let replaced = self.replace_table(None);
         let each = moved.iter().flat_map(NetworkPlan::each_address);
-        let hold = |plan: NetworkPlan| match self.hold_more(&plan.alloc_id, &plan) {
+        let hold = |plan: NetworkPlan| match self.hold_more(&plan) {
             // It had the address before, and the socket is still there.
             Err(NetworkError::PortHeld { holder, .. }) if holder.is_own() => None,
-            held => held.err().map(|error| (plan.alloc_id, error)),
+            Err(error) => {
+                let unheld = (plan.alloc_id.clone(), error);
+                self.hold_later(plan);
+                Some(unheld)
+            }
+            Ok(()) => None,
         };
         let unheld = each.filter_map(hold).collect();
         replaced.map(|()| unheld)

@@ -11,6 +11,7 @@ use crate::sys::clock;
 
 impl Actor {
     pub(super) fn tear_down(&mut self, alloc_id: &str) -> Result<(), NetworkError> {
+        self.unheld.retain(|plan| plan.alloc_id != alloc_id);
         let failures = match self.allocs.remove(alloc_id) {
             Some(alloc) => {
                 let Alloc { plan, ports, is_new } = alloc;

@@ -74,9 +74,12 @@ fn a_port_taken_meanwhile_is_reported_and_the_allocation_goes_on() {
         assert!(restored.unheld[0].1.to_string().contains("is held by"), "{:?}", restored.unheld);
         let client = world.client.clone();
         assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
+        drop(squatter);
+        let host = world.host.clone();
+        let is_held = move || host.run(|| std::net::TcpListener::bind("0.0.0.0:18080").is_err());
+        within(Duration::from_secs(20), "it is held when it is free", is_held).await;
         network.teardown("kept").await.unwrap();
     });
-    drop(squatter);
 }
 
 #[test]
