@@ -19,6 +19,7 @@ use super::file::{LogFile, Row};
 use super::{LogError, lock};
 use crate::raft::forms::{Ballot, Position};
 use crate::raft::types::{LogId, Types};
+use crate::sys::clock;
 
 /// Requests that are written together at most.
 const BATCH: usize = 1024;
@@ -27,6 +28,10 @@ const COMMITTED_EVERY: u64 = 4096;
 
 /// How long to wait before another try on a full disk.
 const AGAIN: Duration = Duration::from_secs(1);
+
+/// A writer that waits for each answer is back within this time. Waking this thread for it takes a fifth of each write in a virtual
+/// machine (`benches/api.rs`), so after a request that came so soon the next is awaited awake, as InnoDB's log writer does.
+const SOON: Duration = Duration::from_micros(500);
 
 type Done = oneshot::Sender<io::Result<()>>;
 
@@ -157,8 +162,14 @@ struct Waiting {
 
 impl Desk {
     fn work(mut self) {
+        let mut is_hurried = false;
         loop {
+            let idle = clock::monotonic();
+            while is_hurried && lock(&self.mailbox.queue).is_empty() && idle.elapsed() < SOON {
+                std::thread::yield_now();
+            }
             let batch = self.next_batch();
+            is_hurried = idle.elapsed() < SOON;
             let closes = batch.iter().any(|request| matches!(request, Request::Close));
             let mut waiting = Waiting::default();
             let written = self.write(batch, &mut waiting);
