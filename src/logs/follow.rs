@@ -34,8 +34,8 @@ pub enum Origin {
 pub enum AtEnd {
     /// That was it.
     Stop,
-    /// It waits for more, until nobody writes any more.
-    Wait(BoxFuture<'static, ()>),
+    /// It waits for more, until nobody writes any more; an error when that cannot be known any longer.
+    Wait(BoxFuture<'static, io::Result<()>>),
 }
 
 impl fmt::Debug for AtEnd {
@@ -131,7 +131,7 @@ impl Follow {
                 // What came between the read and the wait is in the watch's queue already.
                 changed = more.changed() => changed?,
                 // The rest is there by now.
-                () = last => watch = None,
+                ended = last => watch = ended.map(|()| None)?,
             }
         }
     }
@@ -272,7 +272,7 @@ mod tests {
     async fn a_followed_log_ends_with_its_task() {
         let dir = tempfile::tempdir().unwrap();
         let (end, ended) = oneshot::channel::<()>();
-        let ended = ended.map(|_| ()).boxed();
+        let ended = ended.map(|_| Ok(())).boxed();
         let log = open(dir.path(), Origin::Start(0), AtEnd::Wait(ended)).await;
         write(dir.path(), 0, "one");
         let (_, log) = log.next().await.unwrap().unwrap();

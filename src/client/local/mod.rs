@@ -190,18 +190,18 @@ impl Local {
         Ok(self.line(alloc)?.tasks.keys().cloned().collect())
     }
 
-    /// Completes when a task has ended for good; all that it wrote is in its log then.
+    /// Completes when a task has ended for good; all that it wrote is in its log then. With an error when the agent stops first.
     pub fn ended(
         &self,
         alloc: &str,
         task: &str,
-    ) -> Result<impl Future<Output = ()> + Send + use<>, ClientError> {
+    ) -> Result<impl Future<Output = std::io::Result<()>> + Send + use<>, ClientError> {
         let line = self.line(alloc)?;
         let line = line.tasks.get(task).ok_or_else(|| ClientError::UnknownTask(task.to_owned()))?;
         let mut view = line.view.clone();
         Ok(async move {
-            // A task without a runner has ended, too.
-            drop(view.wait_for(|view| view.state.state == TaskPhase::Dead).await);
+            let ended = view.wait_for(|view| view.state.state == TaskPhase::Dead).await;
+            ended.map(drop).map_err(|_| std::io::Error::other("the agent stops"))
         })
     }
 

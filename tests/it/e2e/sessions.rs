@@ -76,3 +76,21 @@ fn a_command_may_answer_while_it_is_still_being_told() {
     });
     assert!(said.status.success() && said.stdout == sent, "{} bytes came back", said.stdout.len());
 }
+
+#[test]
+fn a_followed_log_does_not_seem_to_end_when_the_agent_stops() {
+    if !is_root("a_followed_log_does_not_seem_to_end_when_the_agent_stops") {
+        return;
+    }
+    let (mut agent, alloc) = sleeper();
+    let log = agent.dir().join(format!("data/alloc/{alloc}/alloc/logs/main.stdout.0"));
+    std::fs::write(log, "x").unwrap();
+    let mut follow = Command::new(env!("CARGO_BIN_EXE_stead"));
+    follow.args(["alloc", "logs", "-f", "-stdout", &alloc]).env("STEAD_ADDR", agent.address());
+    let mut follower = follow.stdout(Stdio::piped()).spawn().unwrap();
+    follower.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    agent.terminate();
+    let ended = follower.wait().unwrap();
+    agent.launch();
+    assert!(!ended.success());
+}
