@@ -179,7 +179,7 @@ pub(crate) fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a s
 fn closest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     known
         .into_iter()
-        .filter(|candidate| name.len() < 64 && candidate.len() < 64)
+        .filter(|candidate| name.len() < 64 && (1..64).contains(&candidate.len()))
         .map(|candidate| (distance(name, candidate), candidate))
         .filter(|(distance, _)| *distance < 3)
         .min_by_key(|(distance, _)| *distance)
