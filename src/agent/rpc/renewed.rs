@@ -15,7 +15,16 @@ type Changed = Vec<Option<SystemTime>>;
 pub(in crate::agent) struct Renewed<T> {
     paths: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
-    known: Mutex<(Changed, T)>,
+    /// Locked while the files are read, so that only one connection does that.
+    known: Mutex<Known<T>>,
+}
+
+struct Known<T> {
+    /// What is in use, and of which files it was made.
+    made: T,
+    of: Changed,
+    /// The last files that were of no use: they are tried again, but told of once.
+    refused: Option<Changed>,
 }
 
 impl<T: Clone> Renewed<T> {
@@ -26,7 +35,7 @@ impl<T: Clone> Renewed<T> {
         read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         let paths: Vec<PathBuf> = paths.into_iter().cloned().collect();
-        let known = Mutex::new((changed(&paths), read()?));
+        let known = Mutex::new(Known { of: changed(&paths), made: read()?, refused: None });
         Ok(Self { paths, read: Box::new(read), known })
     }
 
@@ -34,20 +43,21 @@ impl<T: Clone> Renewed<T> {
     pub(in crate::agent) fn newest(&self) -> T {
         let changed = changed(&self.paths);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.0 != changed {
-            known.0 = changed;
+        if known.of != changed {
             match (self.read)() {
                 Ok(renewed) => {
                     tracing::info!(files = ?self.paths, "a new certificate is in use");
-                    known.1 = renewed;
+                    (known.made, known.of) = (renewed, changed);
                 }
-                // The next file may be on its way.
+                Err(_) if known.refused.as_ref() == Some(&changed) => {}
+                // The next file may be on its way, or the right to read it.
                 Err(error) => {
+                    known.refused = Some(changed);
                     tracing::warn!(error = %report::chain(&error), "the certificate of before stays in use");
                 }
             }
         }
-        known.1.clone()
+        known.made.clone()
     }
 }
 
@@ -96,5 +106,10 @@ mod tests {
         age(3);
         assert_eq!(renewed.newest().cert[0], second);
         assert!(open().unwrap_err().to_string().contains("cert.pem"));
+        let third = write("c.example");
+        let key_age = renewed.known.lock().unwrap().refused.as_ref().unwrap()[1].unwrap();
+        std::fs::File::open(&key).unwrap().set_modified(key_age).unwrap();
+        age(3);
+        assert_eq!(renewed.newest().cert[0], third, "what failed is tried again");
     }
 }

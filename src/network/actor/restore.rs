@@ -142,7 +142,9 @@ impl Actor {
     }
 
     fn hold_later(&mut self, plan: NetworkPlan) {
-        self.unheld.push(plan);
+        if !self.unheld.contains(&plan) {
+            self.unheld.push(plan);
+        }
         self.hold_at.get_or_insert_with(|| clock::monotonic() + HOLD_AGAIN);
     }
 

@@ -221,7 +221,7 @@ impl Pids {
 impl Drop for Pids {
     fn drop(&mut self) {
         eventually("its cgroup is empty", || {
-            for pid in std::fs::read_to_string(self.0.join("cgroup.procs")).unwrap().lines() {
+            for pid in std::fs::read_to_string(self.0.join("cgroup.procs")).ok()?.lines() {
                 // It may have ended.
                 drop(std::fs::write(self.0.with_file_name("cgroup.procs"), pid));
             }
@@ -238,6 +238,7 @@ fn tasks_start_when_the_machine_has_processes_again() {
     let agent = Agent::start();
     let pids = Pids::of(&agent);
     pids.allow("1");
+    // That time passes is the condition here: a thread that is kept gives no sign.
     let limited = std::time::Instant::now();
     eventually("tokio would have let its idle threads go", || {
         (limited.elapsed().as_secs() > 10).then_some(())

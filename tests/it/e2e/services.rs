@@ -217,6 +217,7 @@ fn the_time_without_an_agent_does_not_fail_a_deployment() {
     agent.ok(&["job", "run", "-detach", &agent.job("web.hcl", &text)]);
     agent.alloc_with("web", "running");
     agent.kill();
+    // That time passes is the condition here: no agent is there to give a sign.
     let killed = std::time::Instant::now();
     eventually("both deadlines have passed", || (killed.elapsed().as_secs() >= 13).then_some(()));
     agent.launch();

@@ -77,6 +77,9 @@ impl Authority {
         let write = |file: &str, text: &str| {
             let path = self.dir.path().join(format!("{name}-{file}.pem"));
             std::fs::write(&path, text).unwrap();
+            // The kernel's own times for files are as coarse as its tick.
+            let now = Duration::from_nanos(crate::sys::clock::unix_nanos().unsigned_abs());
+            std::fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH + now).unwrap();
             path
         };
         TlsFiles {
