@@ -15,6 +15,8 @@ struct Inner {
     work: Mutex<Option<Work>>,
     /// Empty where nothing is written.
     text: String,
+    /// How many commands it has.
+    count: usize,
 }
 
 /// What a batch has for the state machine.
@@ -47,7 +49,12 @@ impl Batch {
     }
 
     fn of(commands: Vec<Command>, text: String) -> Self {
-        Self(Arc::new(Inner { work: Mutex::new(Some(Work::Due(commands))), text }))
+        let count = commands.len();
+        Self(Arc::new(Inner { work: Mutex::new(Some(Work::Due(commands))), text, count }))
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.count
     }
 
     fn work(&self) -> MutexGuard<'_, Option<Work>> {

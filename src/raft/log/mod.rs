@@ -313,6 +313,13 @@ impl Text {
             Self::Own(text) => text,
         }
     }
+
+    fn commands(&self) -> usize {
+        match self {
+            Self::Batch(batch) => batch.count(),
+            Self::Own(_) => 0,
+        }
+    }
 }
 
 impl RaftLogReader<Types> for LogStore {

@@ -30,7 +30,8 @@ const COMMITTED_EVERY: u64 = 4096;
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// A writer that waits for each answer is back within this time. Waking this thread for it takes a fifth of each write in a virtual
-/// machine (`benches/api.rs`), so after a request that came so soon the next is awaited awake, as InnoDB's log writer does.
+/// machine (`benches/api.rs`), so after a lone command that came so soon the next is awaited awake, as InnoDB's log writer does. A
+/// crowd shares that cost, and needs the processor.
 const SOON: Duration = Duration::from_micros(500);
 
 type Done = oneshot::Sender<io::Result<()>>;
@@ -157,6 +158,7 @@ struct Waiting {
     done: Vec<Done>,
     last: Option<u64>,
     rows: u64,
+    commands: usize,
     bytes: usize,
 }
 
@@ -169,10 +171,11 @@ impl Desk {
                 std::thread::yield_now();
             }
             let batch = self.next_batch();
-            is_hurried = idle.elapsed() < SOON;
+            let came_soon = idle.elapsed() < SOON;
             let closes = batch.iter().any(|request| matches!(request, Request::Close));
             let mut waiting = Waiting::default();
             let written = self.write(batch, &mut waiting);
+            is_hurried = came_soon && waiting.commands == 1;
             self.tell(waiting, &written);
             if closes {
                 break;
@@ -325,6 +328,7 @@ impl Waiting {
                 self.callbacks.push(callback);
                 self.last = rows.last().map(|row| row.position.index).or(self.last);
                 self.rows += rows.len() as u64;
+                self.commands += rows.iter().map(|row| row.text.commands()).sum::<usize>();
                 self.bytes += rows.iter().map(|row| row.text.as_str().len()).sum::<usize>();
                 Work::Append(rows)
             }
