@@ -160,14 +160,15 @@ pub async fn until(time: Option<Timestamp>) {
 }
 
 /// The [`steady`] time at which the clock shows `time`, unless it is set.
-pub fn to_steady(time: Timestamp) -> Steady {
+fn to_steady(time: Timestamp) -> Steady {
     let wait = time.since(now());
     steady().plus(wait)
 }
 
-/// The [`steady`] time of something that an earlier agent wrote down. It is past, also when the clock was set back since.
-pub fn recalled(time: Timestamp) -> Steady {
-    to_steady(time).min(steady())
+/// The [`steady`] time of something that an earlier agent wrote down, unless it never happened. It is past, also when the clock was
+/// set back since.
+pub fn recalled(time: Timestamp) -> Option<Steady> {
+    (!time.is_never()).then(|| to_steady(time).min(steady()))
 }
 
 /// Completes at a [`steady`] time; never when there is none.

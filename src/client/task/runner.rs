@@ -147,7 +147,7 @@ impl Runner {
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(found)) => {
                 work.push(Box::pin(taken_over(found.clone())));
-                let asked = Some(row.asked_at).filter(|at| !at.is_never()).map(site::recalled);
+                let asked = site::recalled(row.asked_at);
                 (Lifecycle::taken_over(terms, tracker, row.purpose, asked), Some(found))
             }
             (TaskPhase::Pending | TaskPhase::Running, None) => {
@@ -204,8 +204,7 @@ impl Runner {
             self.row.state.state = TaskPhase::Running;
             self.save();
         }
-        let noted = Some(self.row.state.started_at).filter(|at| !at.is_never());
-        self.started = noted.map(site::recalled);
+        self.started = site::recalled(self.row.state.started_at);
     }
 
     /// Whether it is being killed, or something of it is left. That is finished also when the agent stops, within the

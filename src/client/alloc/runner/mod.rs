@@ -64,7 +64,7 @@ struct Runner {
     changed: Arc<Notify>,
     tasks_changed: Arc<Notify>,
     wake: Option<Steady>,
-    /// Since when its health is watched. Nomad: a new agent begins anew, as nobody saw it for a while and its checks start afresh.
+    /// Since when its health is watched. A new agent begins anew, as nobody saw it for a while and its checks start afresh.
     since: Steady,
     /// [`AllocRow::began`], by the clock of waits.
     began: Option<Steady>,
@@ -140,7 +140,7 @@ impl Runner {
             dir: AllocDir::new(&site.settings.alloc_dir, &row.alloc.id),
             board,
             since: site::steady(),
-            began: Some(row.began).filter(|at| !at.is_never()).map(site::recalled),
+            began: site::recalled(row.began),
             row,
             life,
             lines,
