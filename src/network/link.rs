@@ -12,6 +12,7 @@ pub(crate) const LOOPBACK: u32 = 1;
 
 const CREATE_NEW: u16 = half(libc::NLM_F_CREATE | libc::NLM_F_EXCL);
 const UP: u32 = libc::IFF_UP as u32;
+const RUNNING: u32 = libc::IFF_RUNNING as u32;
 const IFINFOMSG: usize = 16;
 
 // Attributes that libc does not name.
@@ -31,6 +32,8 @@ pub(crate) struct Link {
     /// The bridge it is a port of.
     pub(crate) master: Option<u32>,
     pub(crate) mtu: u32,
+    /// Whether it passes packets: its operational state (RFC 2863), which follows the carrier a little later.
+    pub(crate) is_running: bool,
 }
 
 /// An address and its link.
@@ -277,6 +280,7 @@ fn link(body: &[u8]) -> Option<Link> {
         kind: String::new(),
         master: None,
         mtu: 0,
+        is_running: u32_of(body.get(8..12)?)? & RUNNING != 0,
     };
     for (kind, value) in attributes(body.get(IFINFOMSG..)?) {
         match kind {

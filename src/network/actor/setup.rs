@@ -18,6 +18,9 @@ use crate::sys::tasks::Tasks;
 const TRIES: usize = 4;
 /// … and after how long.
 const TRY_AGAIN: Duration = Duration::from_millis(5);
+/// How often a new link is asked whether it passes packets, and how long it is left alone in between.
+const LOOKS: usize = 1000;
+const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
 impl Actor {
     pub(super) fn set_up(
@@ -155,7 +158,23 @@ impl Actor {
             again.map_err(failed("create"))?;
         }
         self.links.hairpin(veth).map_err(failed("allow hairpin"))?;
-        configure(made.links, v4, v6.as_ref()).map_err(failed("configure its peer"))
+        configure(made.links, v4, v6.as_ref()).map_err(failed("configure its peer"))?;
+        // The bridge has a carrier only when a port runs.
+        let running = self.await_running(veth).and_then(|()| self.await_running(&bridge.name));
+        running.map_err(failed("wait until it passes packets"))
+    }
+
+    /// A link drops packets until a worker of the kernel has seen its carrier (`net/core/link_watch.c`), and a question for a
+    /// neighbour that is lost so is repeated only after a second. Newer kernels do that work when they are asked, so once is enough.
+    fn await_running(&mut self, name: &str) -> io::Result<()> {
+        for _ in 0..LOOKS {
+            if self.links.find(name)?.is_none_or(|link| link.is_running) {
+                return Ok(());
+            }
+            self.runtime.block_on(tokio::time::sleep(LOOK_AGAIN));
+        }
+        tracing::warn!(link = name, "network: a new link passes no packets yet");
+        Ok(())
     }
 
     pub(super) fn port_tasks(&self) -> Tasks {

@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use super::world::{CLIENT, HOST, World, blocking, bridge, inside, port, within};
+use super::world::{CLIENT, HOST, Namespace, World, blocking, bridge, inside, port, within};
+
+/// How many lines our table has as `nft` lists it.
+fn rules(host: &Namespace) -> usize {
+    host.sh("nft list table inet stead || true").lines().count()
+}
 
 #[test]
 fn a_flushed_ruleset_is_repaired_within_a_second() {
@@ -13,6 +18,8 @@ fn a_flushed_ruleset_is_repaired_within_a_second() {
             .await
             .unwrap();
         let _server = inside(&status).serve(80);
+        let host = world.host.clone();
+        let whole = blocking(move || rules(&host)).await;
         for command in [
             "nft flush ruleset",
             "nft delete table inet stead",
@@ -20,11 +27,11 @@ fn a_flushed_ruleset_is_repaired_within_a_second() {
         ] {
             let host = world.host.clone();
             blocking(move || host.sh(command)).await;
+            // Not by connecting: a connection that began without the table may be broken by its return.
+            let host = world.host.clone();
+            within(Duration::from_secs(1), command, move || rules(&host) == whole).await;
             let client = world.client.clone();
-            within(Duration::from_secs(1), command, move || {
-                client.tcp(HOST, 18080).is_ok_and(|seen| seen == CLIENT)
-            })
-            .await;
+            assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         }
         network.teardown("flush").await.unwrap();
     });
