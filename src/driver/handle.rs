@@ -23,12 +23,13 @@ use tokio::sync::OnceCell;
 use super::cgroup::{self, Cgroup, stats};
 use super::context::TaskContext;
 use super::error::told;
-use super::process::{Ending, Process, ProcessId, is_another_boot, lacks_descriptors};
+use super::process::{Ending, Process, ProcessId, is_another_boot};
 use super::session::{self, ExecRequest, ExecSession};
 use super::shim::launch::Program;
 use super::shim::records::{Records, Report, Running, Task, Workload};
 use super::shim::streams;
 use super::{DriverError, TaskStats, mock};
+use crate::sys::open_files::lacks_descriptors;
 use crate::sys::tasks::blocking;
 use crate::sys::{clock, tree};
 

@@ -9,6 +9,8 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
 
+use crate::sys::open_files::lacks_descriptors;
+
 /// Which process: the kernel may give the pid to another one, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessId {
@@ -52,11 +54,6 @@ impl ProcessId {
             .ok_or_else(|| io::Error::other("no start time in /proc/<pid>/stat"))?;
         Ok(Self { pid, start_time })
     }
-}
-
-/// Whether this process, or the machine, may open no more files for now.
-pub(super) fn lacks_descriptors(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
 /// A process held open: its pid cannot mean another one while this lives.

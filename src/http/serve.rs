@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::http::{Extensions, Request};
-use futures::TryFutureExt as _;
+use axum::body::Bytes;
+use axum::http::{Extensions, Request, StatusCode, header};
+use futures::{FutureExt as _, TryFutureExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -16,6 +17,7 @@ use tower::ServiceExt as _;
 use super::caller::Caller;
 use super::guests::{Answer, Guests, Patience, Requests};
 use crate::sys::clock;
+use crate::sys::open_files::{Spare, lacks_descriptors};
 use crate::sys::tasks::{Stop, Tasks};
 
 /// How long answers that are being given at the end have to end too.
@@ -30,6 +32,13 @@ const TOO_MANY: &str = "HTTP/1.1 429 Too Many Requests\r\nConnection: close\r\n\
 const QUIET: Duration = Duration::from_secs(30);
 /// How long it may take to say so. One that is not secured yet does not hear it.
 const REFUSAL: Duration = Duration::from_millis(100);
+/// What is told to whoever comes while no descriptor is left …
+const NO_FILES: &str = "the agent can open no more files, and takes no request until some are closed: \
+     raise `LimitNOFILE` of its unit and restart it; tasks go on";
+/// … and how long each has to ask and hear it: they are told one by one.
+const TURN: Duration = Duration::from_secs(1);
+/// A pause after an error that would come again at once.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Compress only what is whole: a stream that is held back to be compressed is no stream.
 #[derive(Debug, Clone, Copy)]
@@ -103,7 +112,9 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
     let connections = Tasks::new("http", &stop);
     let guests = Guests::new();
     let mut told: Option<Instant> = None;
+    let mut spare = Spare::default();
     loop {
+        spare.renew();
         let accepted = async { (guests.place().await, listener.next().await) };
         let accepted = tokio::select! {
             biased;
@@ -115,12 +126,15 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
         let mut stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
-                // Out of file descriptors, most likely: give others a moment to close some.
                 if told.is_none_or(|at| clock::monotonic() - at > QUIET) {
                     told = Some(clock::monotonic());
                     tracing::error!(%error, "the API takes no connections for now");
                 }
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                if lacks_descriptors(&error) && spare.spend() {
+                    turn_away(&listener, &stop).await;
+                } else {
+                    tokio::time::sleep(PAUSE).await;
+                }
                 continue;
             }
         };
@@ -150,6 +164,19 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
     if !connections.shutdown(GRACE).await {
         tracing::info!("some HTTP connections were still open at the end");
     }
+}
+
+/// Tells the first who waits, if one does, that no descriptor is left. Left in the listener's queue it would wait without a word.
+async fn turn_away<L: Listener>(listener: &L, stop: &Stop) {
+    let Some(Ok(stream)) = listener.next().now_or_never() else { return };
+    // The body is read: to close a socket with something unread resets the connection, and the answer may be lost.
+    let refuse = async |_: Bytes| {
+        (StatusCode::SERVICE_UNAVAILABLE, [(header::CONNECTION, "close")], NO_FILES)
+    };
+    let router = Router::new().fallback(refuse);
+    let told = attend(stream, Extensions::new(), router, Patience::default(), stop.clone());
+    // Giving up closes the connection, which is all that is left to do.
+    drop(tokio::time::timeout(TURN, told).await);
 }
 
 /// Answers what comes over a connection until either side has had enough.

@@ -1,5 +1,6 @@
 //! ◇ How many files a process has open, and how many it may have. Sockets and pipes are files, too.
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -33,6 +34,27 @@ impl OpenFiles {
     /// Whether hardly any are left.
     pub fn is_short(self) -> bool {
         self.count >= self.most - self.most / 16
+    }
+}
+
+/// Whether this process, or the machine, may open no more files for now.
+pub fn lacks_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+/// A descriptor that is held only to be given up when there is no other.
+#[derive(Debug, Default)]
+pub struct Spare(Option<File>);
+
+impl Spare {
+    /// Gets hold of one, unless it has one or none is to be had.
+    pub fn renew(&mut self) {
+        self.0 = self.0.take().or_else(|| File::open("/dev/null").ok());
+    }
+
+    /// Gives it up. Returns whether there was one.
+    pub fn spend(&mut self) -> bool {
+        self.0.take().is_some()
     }
 }
 

@@ -1,7 +1,10 @@
 //! A disk that fills up, and files that cannot be opened: what frees room works, and nothing has to be started again.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tempfile::TempDir;
@@ -198,6 +201,36 @@ fn an_agent_that_can_hardly_open_a_file_says_so_with_its_node() {
     says("files open: tasks and connections fail");
     allow_files(agent.pid(), 20_000);
     says("The agent can open files again");
+}
+
+#[test]
+fn an_agent_that_can_open_no_file_refuses_with_the_reason_until_it_can() {
+    if !is_root("an_agent_that_can_open_no_file_refuses_with_the_reason_until_it_can") {
+        return;
+    }
+    let agent = Agent::start();
+    let open = std::fs::read_dir(format!("/proc/{}/fd", agent.pid())).unwrap().count();
+    allow_files(agent.pid(), open + 8);
+    let mut crowd = Vec::new();
+    let said = eventually("a write is refused", || {
+        crowd.push(kept_connection(agent.address()));
+        let out = agent.cli(&["var", "put", "-force", "a", "k=v"]);
+        (!out.status.success()).then(|| String::from_utf8_lossy(&out.stderr).into_owned())
+    });
+    assert!(said.contains("can open no more files") && said.contains("LimitNOFILE"), "{said}");
+    drop(crowd);
+    eventually("a write is taken", || {
+        agent.cli(&["var", "put", "b", "k=v"]).status.success().then_some(())
+    });
+}
+
+/// A connection on which something was asked and answered.
+fn kept_connection(address: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.write_all(b"GET /v1/regions HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    stream.read_exact(&mut [0]).expect("the agent answers");
+    stream
 }
 
 /// A cgroup that limits the processes of an agent.
