@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::generic::Draft;
 use super::input::Input;
 use super::outcome::Outcome;
-use super::placer::Placer;
+use super::placer::{Placer, Wish};
 use super::reconcile::{Set, Stop, by_node, ended_unheard, ran_successfully, reason};
 use super::{feasible, updated};
 use crate::model::job::JobType;
@@ -114,8 +114,26 @@ impl System<'_> {
             }
         }
         if wanted {
+            let is_anywhere = settled.len() > outdated.len();
             self.replace(job, group, outdated, allocs);
             self.fill(job, group, &settled, allocs);
+            if !is_anywhere
+                && (allocs.is_empty() || input.eval.triggered_by == EvalTrigger::JobRegister)
+            {
+                self.explain_if_nowhere(job, group);
+            }
+        }
+    }
+
+    /// A group need not be for every node, but nobody registers one that is for none: that is a failure, with its reasons.
+    fn explain_if_nowhere(&mut self, job: &Job, group: &TaskGroup) {
+        let runs = |d: &DesiredUpdates| d.place + d.destructive_update + d.ignore > 0;
+        let is_told = self.draft.outcome.failed.contains_key(&group.name);
+        if is_told || self.desired.get(&group.name).is_some_and(runs) {
+            return;
+        }
+        if let Err(metrics) = self.draft.placer.place(job, group, &Wish::default()) {
+            self.draft.fail(&group.name, *metrics);
         }
     }
 

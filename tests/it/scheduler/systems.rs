@@ -45,6 +45,27 @@ fn nodes_that_may_not_run_it_are_no_failure_and_full_ones_are() {
 }
 
 #[test]
+fn a_system_job_that_no_node_may_run_says_why_and_starts_on_the_first_that_may() {
+    let mut world = World::with_nodes(2);
+    let mut logs = job("logs", JobType::System, vec![group("app", 1, 100, 100)]);
+    logs.constraints.push(Constraint {
+        left: "${attr.kernel.name}".into(),
+        right: "windows".into(),
+        operator: "=".into(),
+    });
+    world.register(logs);
+    let outcome = world.run("logs");
+    assert_eq!(outcome.failed["app"].constraint_filtered["${attr.kernel.name} = windows"], 2);
+    let mut other = node("windows", 4000, 4000);
+    other.attributes.insert("kernel.name".into(), "windows".into());
+    world.add_node(other);
+    for _ in 0..2 {
+        assert!(world.run("logs").is_complete());
+        assert_eq!(world.alive("logs").len(), 1);
+    }
+}
+
+#[test]
 fn an_ineligible_node_keeps_what_it_has_and_a_down_one_does_not() {
     let mut world = World::with_nodes(3);
     world.register(job("logs", JobType::System, vec![group("app", 1, 100, 100)]));
