@@ -204,7 +204,8 @@ pub(super) fn ending_certificates(config: &Config) -> Vec<String> {
             cert.display()
         ))
     };
-    https.into_iter().chain(rpc).filter_map(ending).collect()
+    // One that is not there has an error of its own.
+    https.into_iter().chain(rpc).filter(|cert| cert.exists()).filter_map(ending).collect()
 }
 
 /// Takes the data directory, which is made when there is none. Two servers on one log would destroy it.

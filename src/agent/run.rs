@@ -96,6 +96,8 @@ struct Interrupted;
 pub struct Checked {
     /// What its owner should know.
     pub warnings: Vec<String>,
+    /// What would keep it from starting on this machine, though not on another.
+    pub obstacles: Vec<String>,
     /// The ports of its API and of other agents.
     pub ports: [u16; 2],
     /// Where its data is.
@@ -106,10 +108,10 @@ pub struct Checked {
 pub fn check(options: &Options) -> anyhow::Result<Checked> {
     let config = settle(options)?;
     build::check_certificates(&config)?;
-    let around = [foreign_addresses(&config), look_around(&config)].concat();
+    let (obstacles, around) = (foreign_addresses(&config), look_around(&config));
     let Config { mut warnings, http_port, rpc_port, data_dir, .. } = config;
     warnings.extend(around);
-    Ok(Checked { warnings, ports: [http_port, rpc_port], data_dir })
+    Ok(Checked { warnings, obstacles, ports: [http_port, rpc_port], data_dir })
 }
 
 /// The addresses to listen on that this machine does not have, as after a move.

@@ -23,9 +23,8 @@ pub(super) struct ValidateArgs {
 pub(super) fn run(command: Command) -> Outcome {
     let Command::Validate(ValidateArgs { config }) = command;
     let options = agent::Options { config, ..agent::Options::default() };
-    let warnings =
-        agent::check(&options).map_err(|error| Failure::new(format!("{error:#}")))?.warnings;
-    for warning in warnings {
+    let checked = agent::check(&options).map_err(|error| Failure::new(format!("{error:#}")))?;
+    for warning in checked.warnings.iter().chain(&checked.obstacles) {
         output::note(format!("WARNING: {warning}"));
     }
     output::line("Configuration is valid!");

@@ -70,7 +70,8 @@ pub(super) async fn route(
 /// The images of this node.
 fn store<'a>(cx: &'a Context, query: &Query) -> Result<&'a dyn Images, HttpError> {
     check_node(cx, query)?;
-    cx.local()?.images().map_err(|error| failed(&error))
+    let no_node = "this agent is no client and has no images: ask the agent of a node (`-address`, or `node_id` in the API)";
+    cx.local().map_err(|_| HttpError::not_here(no_node))?.images().map_err(|error| failed(&error))
 }
 
 /// `PUT /v1/client/images/load`.

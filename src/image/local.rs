@@ -35,6 +35,8 @@ pub enum LocalError {
     Unpack(#[source] io::Error),
     #[error("not a tar archive")]
     Tar(#[source] TarError),
+    #[error("the archive ends in the middle of `{0}`: copy or save it again")]
+    Cut(String),
     #[error("has neither `index.json` nor `manifest.json`: it is not an image")]
     NotAnImage,
     #[error("`{0}` is missing")]
@@ -363,12 +365,18 @@ fn normal(path: &[u8]) -> Vec<u8> {
 fn index(file: &File) -> Result<BTreeMap<Vec<u8>, Member>, LocalError> {
     let mut index = BTreeMap::new();
     let mut file = file;
-    file.seek(SeekFrom::Start(0)).map_err(|error| LocalError::Tar(TarError::Read(error)))?;
+    let unread = |error| LocalError::Tar(TarError::Read(error));
+    file.seek(SeekFrom::Start(0)).map_err(unread)?;
+    let size = file.metadata().map_err(unread)?.len();
     let mut entries = Entries::seeking(file);
     while let Some(entry) = entries.next().map_err(LocalError::Tar)? {
         let name = normal(&entry.path);
         let member = match entry.kind {
             Kind::File if entry.map.is_none() => {
+                // To seek past the end is no error, and what follows would look like the end of the archive.
+                if entries.position().saturating_add(entry.size) > size {
+                    return Err(LocalError::Cut(String::from_utf8_lossy(&name).into_owned()));
+                }
                 Member::Data { offset: entries.position(), length: entry.size }
             }
             Kind::Symlink => {

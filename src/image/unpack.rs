@@ -54,7 +54,7 @@ pub enum EntryError {
         #[source]
         source: PathFault,
     },
-    #[error("hard link to `{target}`")]
+    #[error("hard link to `{target}`, which must come before it in the same layer")]
     Link {
         target: String,
         #[source]

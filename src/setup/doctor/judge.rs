@@ -243,7 +243,7 @@ fn config(settled: &Result<Vec<String>, String>) -> Finding {
         Ok(warnings) => warning(
             "config",
             warnings.join("; "),
-            "take out what has no effect, and see to the rest",
+            "the agent starts all the same: make what is missing, and take out what has no effect",
         ),
         Err(error) => bad("config", error.clone(), "mend it; the agent does not start with it"),
     }

@@ -54,7 +54,7 @@ pub(super) fn look(named: Option<&Path>) -> Facts {
         resolvers: resolvers().into_iter().map(|one| (one.clone(), answers(&one))).collect(),
         firewalls: firewalls(),
         firewall_advice: network::firewall_advice(),
-        config: config.map(|config| config.map(|good| good.warnings)),
+        config: config.map(|config| config.and_then(warnings)),
     }
 }
 
@@ -186,4 +186,13 @@ fn succeeds(program: &str, arguments: &[&str]) -> bool {
 fn config(path: &Path) -> Result<agent::Checked, String> {
     let options = agent::Options { config: vec![path.to_owned()], ..Default::default() };
     agent::check(&options).map_err(|error| format!("{error:#}"))
+}
+
+/// What there is to say of a configuration; an error when no agent would start with it here.
+fn warnings(checked: agent::Checked) -> Result<Vec<String>, String> {
+    if checked.obstacles.is_empty() {
+        Ok(checked.warnings)
+    } else {
+        Err(checked.obstacles.join("; "))
+    }
 }

@@ -374,7 +374,7 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     let empty = tar::Builder::new(Vec::new()).into_inner().unwrap();
     let bad_zip = [&[0x1f, 0x8b][..], &[7; 500]].concat();
     for (bytes, told) in [
-        (half, "archive"),
+        (half, "the archive ends in the middle of `blobs/"),
         (&changed, "sha256:"),
         (b"no archive at all, whatever its length may be", "not a tar archive"),
         (&empty, "it is not an image"),
