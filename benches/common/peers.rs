@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -27,6 +28,8 @@ pub(crate) struct Peer {
     holder: Child,
     /// Under which its containers are.
     pub(crate) cgroup: String,
+    /// In its own network namespace all are free.
+    next_port: AtomicU16,
 }
 
 impl Peer {
@@ -49,7 +52,7 @@ impl Peer {
         holder.stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
         let holder = holder.spawn().unwrap();
         let cgroup = format!("/stead-bench-{}", holder.id());
-        let mut peer = Self { kind, dir, holder, cgroup };
+        let mut peer = Self { kind, dir, holder, cgroup, next_port: AtomicU16::new(10_000) };
         eventually(&format!("{name} is up"), || {
             let ended = peer.holder.try_wait().unwrap();
             assert!(ended.is_none(), "{name} ended:\n{}", peer.log());
@@ -97,9 +100,11 @@ impl Peer {
         String::from_utf8(out.stdout).unwrap().trim().to_owned()
     }
 
-    /// `run -d -p`: a port of the host's choice; returns the container's id.
+    /// `run -d -p`: a port of its own; returns the container's id.
     pub(crate) fn run(&self) -> String {
-        let mut words = vec!["run", "-d", "-p", "80", "--cgroup-parent", &self.cgroup];
+        // Left to choose, Podman now and then gives the same port to two that start together.
+        let port = format!("{}:80", self.next_port.fetch_add(1, Ordering::Relaxed));
+        let mut words = vec!["run", "-d", "-p", &port, "--cgroup-parent", &self.cgroup];
         if self.kind == Kind::Podman {
             // Its own defaults are more than a host may allow.
             words.extend(["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=1024:1024"]);

@@ -1,0 +1,118 @@
+//! How soon containers run again after a reboot, at this machine's own speed: `cargo bench --bench reboot [-- <directory> [<jobs>
+//! [<rounds>]]]`, as root. `tests/vm/reboot.sh` reboots a whole Debian, beside Podman, but without kvm all of it is many times slower.
+//!
+//! A boot is a set of namespaces with an empty `/run` and a boot id of its own, and ends as by a power cut: every process is killed, and
+//! mounts, links and rules go with them. The whole machine's page cache is then dropped. Only the tasks' empty cgroups stay.
+
+#![expect(
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    reason = "a benchmark prints, and stops where it fails"
+)]
+
+#[path = "common/agent.rs"]
+mod agent;
+#[path = "common/image.rs"]
+mod image;
+#[path = "common/jobs.rs"]
+mod jobs;
+#[path = "common/table.rs"]
+mod table;
+#[path = "common/times.rs"]
+#[expect(dead_code, reason = "the peer is measured in the virtual machine")]
+mod times;
+#[path = "common/wire.rs"]
+mod wire;
+
+use std::fs::Permissions;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+use stead::sys::command::command;
+
+use agent::{Agent, eventually, launch, rest};
+use jobs::{Work, job, submit, wait_until};
+use table::{judge, row, show};
+use times::quantile;
+use wire::Wire;
+
+/// Runs the `stead` beside it as the first process of a boot. SIGUSR1 cuts the power.
+const BOOT: &str = r#"#!/bin/sh
+unshare --pid --fork --mount-proc sh -ec '
+  mount -t tmpfs run /run
+  cat /proc/sys/kernel/random/uuid >/run/boot_id
+  mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+  exec "$@"' - "${0%/*}/stead" "$@" &
+end() { kill "-$1" $(cat "/proc/$!/task/$!/children"); wait; }
+trap 'end TERM' TERM INT
+trap 'end KILL' USR1
+wait
+"#;
+
+fn main() {
+    let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
+    let parent = PathBuf::from(arguments.next().unwrap_or_else(|| ".".to_owned()));
+    let count = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(20);
+    let rounds = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(5);
+    let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
+    let place = dir.path().canonicalize().unwrap();
+    let image = image::make(&place);
+    // Only others need it.
+    std::fs::remove_file(&image.archive).unwrap();
+    let boot = place.join("boot");
+    std::fs::write(&boot, BOOT).unwrap();
+    std::fs::set_permissions(&boot, Permissions::from_mode(0o700)).unwrap();
+    symlink(std::fs::canonicalize(agent::binary()).unwrap(), place.join("stead")).unwrap();
+
+    table::load("before");
+    new_network();
+    let mut agent = Agent::of(boot.as_os_str(), &parent);
+    let mut wire = agent.wire();
+    for id in (0..count).map(|number| format!("web{number}")) {
+        submit(&mut wire, &job(&id, Work::Container { image: &image.layout }, 1));
+        wait_until(&mut wire, &id, "running", 1);
+    }
+    let seconds: Vec<f64> = (0..rounds).map(|_| reboot(&mut agent, &boot, count)).collect();
+    table::load("after");
+    println!("{count} jobs of a container with bridge and port, {rounds} reboots");
+    table::head(&["from the start of the agent", "p50 s", "most", "budget"]);
+    let most = quantile(&seconds, 1.0);
+    let budget = judge('≤', 5.0, most);
+    row(&["until all run".to_owned(), show(quantile(&seconds, 0.5)), show(most), budget]);
+}
+
+/// Moves this thread, and what it starts, to a network that has nothing but loopback.
+fn new_network() {
+    unshare(CloneFlags::CLONE_NEWNET).unwrap();
+    assert!(command("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
+}
+
+/// Cuts the power, boots, and says after how many seconds the last of `count` tasks had begun.
+fn reboot(agent: &mut Agent, boot: &Path, count: usize) -> f64 {
+    rest(Duration::from_secs(2));
+    kill(Pid::from_raw(i32::try_from(agent.child.id()).unwrap()), Signal::SIGUSR1).unwrap();
+    agent.child.wait().unwrap();
+    new_network();
+    nix::unistd::sync();
+    std::fs::write("/proc/sys/vm/drop_caches", "3").unwrap();
+    let began = Timestamp::now();
+    agent.child = launch(boot.as_os_str(), &agent.dir.path().canonicalize().unwrap());
+    let last = eventually("all run again", || {
+        let allocs = Wire::tcp(&agent.address).ok()?.get("/v1/allocations").json();
+        let starts = allocs.as_array()?.iter().filter_map(running_since);
+        let starts: Vec<Timestamp> = starts.filter(|start| *start > began).collect();
+        starts.iter().copied().max().filter(|_| starts.len() == count)
+    });
+    last.duration_since(began).as_secs_f64()
+}
+
+fn running_since(alloc: &Value) -> Option<Timestamp> {
+    let task = Some(&alloc["TaskStates"]["main"]).filter(|task| task["State"] == "running")?;
+    task["StartedAt"].as_str()?.parse().ok()
+}
