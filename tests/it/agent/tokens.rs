@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use stead::setup::plan::{self, Found, Goal, Join, Step};
 
 use super::world::{Agent, Lan, SLEEPER};
-use crate::e2e::eventually;
+use crate::e2e::{eventually, readme_commands};
 
 /// Writes what `stead setup -join` would, below the agent's own directory.
 fn as_installed(agent: &Agent, token: &str, own_address: Option<IpAddr>) {
@@ -86,15 +86,6 @@ fn a_token_is_all_that_another_box_needs() {
     });
 }
 
-/// The lines of a chapter of the README that are typed.
-fn commands(chapter: &str) -> Vec<String> {
-    let readme =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
-    let (_, text) = readme.split_once(chapter).unwrap();
-    let (_, block) = text.split_once("```sh\n").unwrap();
-    block.split_once("```").unwrap().0.lines().map(str::to_owned).collect()
-}
-
 /// Two servers, of which the first is given up for the second, and their node. What runs is ended before they go.
 struct Moving {
     boxes: [Agent; 2],
@@ -143,7 +134,7 @@ fn a_server_moves_to_other_hardware_as_the_readme_says() {
     let carried = lan.agent("carrier", "").dir.clone();
     std::fs::write(carried.join("passphrase"), "a long walk").unwrap();
     let (mut at, mut token) = (0, String::new());
-    for line in commands("### Other hardware") {
+    for line in readme_commands("### Other hardware") {
         let line = line.replace("/root/", "").replace("TOKEN=$(", "").replace(')', "");
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use jiff::Timestamp;
 
 use super::traffic::{during, get};
-use super::{Agent, eventually, is_root};
+use super::{Agent, eventually, is_root, readme_commands};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -280,4 +280,28 @@ fn the_last_line_of_a_leader_is_shipped() {
     let alloc = agent.alloc_with("log-shipper", "complete");
     let shipped = agent.ok(&["alloc", "fs", &alloc, "alloc/data/shipped"]);
     assert_eq!(shipped, "line 1\nline 2\nline 3\nthe last line\n");
+}
+
+#[test]
+fn the_readme_updates_a_job_and_takes_it_back() {
+    if !is_root("the_readme_updates_a_job_and_takes_it_back") {
+        return;
+    }
+    let (agent, app) = (Agent::with_bridge(), example("app.hcl"));
+    let mut shown = String::new();
+    for line in readme_commands("### Updates") {
+        let typed = line.split('#').next().unwrap();
+        let mut words: Vec<&str> = typed.split_whitespace().skip(1).collect();
+        if words.pop_if(|last| *last == "examples/app.hcl").is_some() {
+            words.extend(["-var", image(), &app]);
+        }
+        shown += &agent.ok(&words);
+    }
+    assert!(shown.contains(r#""version 1\n" => "version 2\n""#), "{shown}");
+    let allocs = agent.allocs("app");
+    let running = allocs.iter().filter(|alloc| alloc["DesiredStatus"] == "run");
+    let page = |alloc: &serde_json::Value| {
+        agent.ok(&["alloc", "fs", alloc["ID"].as_str().unwrap(), "httpd/local/index.html"])
+    };
+    assert_eq!(running.map(page).collect::<Vec<_>>(), ["version 1\n"; 2]);
 }

@@ -74,6 +74,15 @@ pub(crate) struct Agent {
 
 static PORT: AtomicU16 = AtomicU16::new(0);
 
+/// The lines of a chapter of the README that are typed.
+pub(crate) fn readme_commands(chapter: &str) -> Vec<String> {
+    let readme =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
+    let (_, text) = readme.split_once(chapter).unwrap();
+    let (_, block) = text.split_once("```sh\n").unwrap();
+    block.split_once("```").unwrap().0.lines().map(str::to_owned).collect()
+}
+
 /// A port nobody listens on at the moment, never the same twice in this process, and none that a job is given.
 pub(crate) fn free_port() -> u16 {
     let first = 10_000 + u16::try_from(std::process::id() % 100).unwrap() * 20;
