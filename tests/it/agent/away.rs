@@ -56,8 +56,8 @@ fn a_server_that_lost_all_it_knew_gets_its_node_back() {
     server.alloc_with("second", "running");
     // The servers may get their data back. Until then it goes on, or until the job is run anew.
     let old = client.dir.join("data/alloc").join(&alloc);
-    let pid = std::fs::read_to_string(old.join("alloc/pid")).unwrap();
-    assert!(std::path::Path::new("/proc").join(pid.trim()).exists());
+    let process = client.process_of(&alloc);
+    assert!(process.exists());
     server.run_job("sleeper.hcl", SLEEPER);
     assert_ne!(server.alloc_with("sleeper", "running")["ID"], alloc.as_str());
     eventually("the new one took its place", || (!old.exists()).then_some(()));
@@ -79,9 +79,7 @@ fn what_may_not_outlast_its_servers_ends_by_itself() {
     }"#;
     cluster.server.run_job("sleeper.hcl", &SLEEPER.replace("group \"app\" {", group));
     let alloc = cluster.server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
-    let pid = cluster.client.dir.join("data/alloc").join(&alloc).join("alloc/pid");
-    let pid = eventually("the task says who it is", || std::fs::read_to_string(&pid).ok());
-    let process = std::path::Path::new("/proc").join(pid.trim());
+    let process = cluster.client.process_of(&alloc);
     assert!(process.exists());
 
     cluster.server.kill();

@@ -89,8 +89,7 @@ fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
     }
     cluster.server.run_job("lost.hcl", &SLEEPER.replace("sleeper", "lost"));
     let lost = cluster.server.alloc_with("lost", "running")["ID"].as_str().unwrap().to_owned();
-    let pid = cluster.client.dir.join("data/alloc").join(lost).join("alloc/pid");
-    let pid = std::fs::read_to_string(pid).unwrap();
+    let process = cluster.client.process_of(&lost);
     eventually("the other has them", || {
         let known = learner.api("/v1/vars?stale");
         (known.as_array()?.len() == 5).then_some(())
@@ -101,9 +100,7 @@ fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
     learner.logs(&["this server has more than the one that leads"]);
     cluster.server.run_job("new.hcl", &SLEEPER.replace("sleeper", "new"));
     cluster.server.alloc_with("new", "running");
-    eventually("what the servers have forgotten ends", || {
-        (!Path::new("/proc").join(pid.trim()).exists()).then_some(())
-    });
+    eventually("what the servers have forgotten ends", || (!process.exists()).then_some(()));
     assert_eq!(cluster.server.alloc_with("kept", "running")["ID"], kept, "it goes on");
 
     start_anew(&mut learner);

@@ -128,8 +128,7 @@ fn a_server_moves_to_other_hardware_as_the_readme_says() {
     boxes[0].run_job("sleeper.hcl", SLEEPER);
     let alloc = boxes[0].alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
     boxes[0].ok(&["var", "put", "photos", "album=1"]);
-    let pid = node.dir.join("data/alloc").join(&alloc).join("alloc/pid");
-    let pid = eventually("the task says who it is", || std::fs::read_to_string(&pid).ok());
+    let process = node.process_of(&alloc);
 
     let carried = lan.agent("carrier", "").dir.clone();
     std::fs::write(carried.join("passphrase"), "a long walk").unwrap();
@@ -169,5 +168,5 @@ fn a_server_moves_to_other_hardware_as_the_readme_says() {
         (boxes[1].ok(&["alloc", "logs", "-stdout", &alloc]) == "out\n").then_some(())
     });
     assert_eq!(boxes[1].alloc_with("sleeper", "running")["ID"], alloc.as_str());
-    assert!(std::path::Path::new("/proc").join(pid.trim()).exists(), "its task went on");
+    assert!(process.exists(), "its task went on");
 }

@@ -396,6 +396,15 @@ impl Agent {
         })
     }
 
+    /// The place in `/proc` of the task of a [`SLEEPER`] on this node, once it has said who it is: it runs a moment before that.
+    pub(super) fn process_of(&self, alloc: &str) -> PathBuf {
+        let file = self.dir.join("data/alloc").join(alloc).join("alloc/pid");
+        eventually("the task says who it is", || {
+            let text = std::fs::read_to_string(&file).ok()?;
+            Some(Path::new("/proc").join(text.strip_suffix('\n')?))
+        })
+    }
+
     /// Ends every job of the cluster and waits until nothing of them is left. For a server.
     pub(super) fn clear(&mut self) {
         if self.child.is_none() {
