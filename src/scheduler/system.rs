@@ -117,9 +117,8 @@ impl System<'_> {
             let is_anywhere = settled.len() > outdated.len();
             self.replace(job, group, outdated, allocs);
             self.fill(job, group, &settled, allocs);
-            if !is_anywhere
-                && (allocs.is_empty() || input.eval.triggered_by == EvalTrigger::JobRegister)
-            {
+            // A sysbatch job that waited for a node would never end, and hold up the launches after it.
+            if !is_anywhere && !self.is_sysbatch {
                 self.explain_if_nowhere(job, group);
             }
         }

@@ -44,18 +44,34 @@ fn nodes_that_may_not_run_it_are_no_failure_and_full_ones_are() {
     assert!(outcome.blocked.is_some());
 }
 
-#[test]
-fn a_system_job_that_no_node_may_run_says_why_and_starts_on_the_first_that_may() {
-    let mut world = World::with_nodes(2);
-    let mut logs = job("logs", JobType::System, vec![group("app", 1, 100, 100)]);
-    logs.constraints.push(Constraint {
+fn for_windows(id: &str, kind: JobType) -> Job {
+    let mut job = job(id, kind, vec![group("app", 1, 100, 100)]);
+    job.constraints.push(Constraint {
         left: "${attr.kernel.name}".into(),
         right: "windows".into(),
         operator: "=".into(),
     });
-    world.register(logs);
+    job
+}
+
+#[test]
+fn a_sysbatch_job_does_not_wait_for_a_node_that_may_run_it() {
+    let mut world = World::with_nodes(2);
+    world.register(for_windows("setup", JobType::Sysbatch));
+    assert!(world.run("setup").blocked.is_none());
+}
+
+#[test]
+fn a_system_job_that_no_node_may_run_says_why_and_starts_on_the_first_that_may() {
+    let mut world = World::with_nodes(2);
+    world.register(job("logs", JobType::System, vec![group("app", 1, 100, 100)]));
+    world.run("logs");
+    world.register(for_windows("logs", JobType::System));
     let outcome = world.run("logs");
     assert_eq!(outcome.failed["app"].constraint_filtered["${attr.kernel.name} = windows"], 2);
+    world.obey();
+    assert!(world.alive("logs").is_empty());
+    assert!(world.run_eval(&outcome.blocked.unwrap()).failed.contains_key("app"), "it still does");
     let mut other = node("windows", 4000, 4000);
     other.attributes.insert("kernel.name".into(), "windows".into());
     world.add_node(other);
