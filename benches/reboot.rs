@@ -11,10 +11,12 @@
 )]
 
 #[path = "common/agent.rs"]
+#[expect(dead_code, reason = "other benchmarks start the binary itself")]
 mod agent;
 #[path = "common/image.rs"]
 mod image;
 #[path = "common/jobs.rs"]
+#[expect(dead_code, reason = "other benchmarks run commands too")]
 mod jobs;
 #[path = "common/table.rs"]
 mod table;
@@ -49,7 +51,7 @@ unshare --pid --fork --mount-proc sh -ec '
   cat /proc/sys/kernel/random/uuid >/run/boot_id
   mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
   exec "$@"' - "${0%/*}/stead" "$@" &
-end() { kill "-$1" $(cat "/proc/$!/task/$!/children"); wait; }
+end() { pkill "-$1" --parent $!; wait; }
 trap 'end TERM' TERM INT
 trap 'end KILL' USR1
 wait

@@ -10,7 +10,7 @@ for what in "$@"; do
     test) wanted+=(busybox-static docker-registry skopeo umoci apache2-utils iproute2 nftables nginx-light redis-server prometheus
       curl git procps psmisc python3 python3-venv strace tar gzip zstd xz-utils) ;;
     vm) wanted+=(mmdebstrap qemu-system-x86 e2fsprogs) ;;
-    bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 util-linux) ;;
+    bench) wanted+=(busybox-static skopeo docker.io podman etcd-server curl containernetworking-plugins crun iptables iproute2 procps util-linux) ;;
     *) echo "packages.sh: unknown purpose $what" >&2; exit 2 ;;
   esac
 done

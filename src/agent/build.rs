@@ -109,15 +109,17 @@ impl Built {
     }
 }
 
+/// Where it listens for other agents, if it does.
+pub(super) fn rpc_address(config: &Config) -> Option<IpAddr> {
+    (config.server.is_some() && config.tls.is_some()).then_some(config.rpc_bind)
+}
+
 /// Builds and starts an agent. On failure nothing of it is left running.
 pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
     let tasks = Tasks::new("agent", stop);
     // First of all: two agents on one address, or one data directory, must not both go on.
     let listeners = listen(&config.http_bind, config.http_port).await?;
-    let rpc_listeners = match (&config.server, &config.tls) {
-        (Some(_), Some(_)) => listen(&[config.rpc_bind], config.rpc_port).await?,
-        _ => Vec::new(),
-    };
+    let rpc_listeners = listen(rpc_address(&config).as_slice(), config.rpc_port).await?;
     let claim = claim(&config)?;
     wire::rejoin(&mut config);
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {

@@ -117,7 +117,7 @@ pub fn check(options: &Options) -> anyhow::Result<Checked> {
 /// The addresses to listen on that this machine does not have, as after a move.
 fn foreign_addresses(config: &Config) -> Vec<String> {
     let wanted: BTreeSet<IpAddr> =
-        config.http_bind.iter().copied().chain([config.rpc_bind]).collect();
+        config.http_bind.iter().copied().chain(build::rpc_address(config)).collect();
     let is_foreign = |address: &IpAddr| {
         UdpSocket::bind((*address, 0))
             .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::body::Bytes;
+use axum::body::Body;
 use axum::http::{Extensions, Request, StatusCode, header};
-use futures::{FutureExt as _, TryFutureExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -58,6 +58,9 @@ pub trait Listener: Send + Sync + 'static {
     /// A connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
+    /// Whether it keeps a descriptor, to tell who comes when there is no other.
+    const HAS_SPARE: bool = true;
+
     /// The next one.
     fn next(&self) -> impl Future<Output = std::io::Result<Self::Stream>> + Send;
 
@@ -98,6 +101,9 @@ impl Listener for TcpListener {
 impl Listener for UnixListener {
     type Stream = UnixStream;
 
+    // Each task has one of these.
+    const HAS_SPARE: bool = false;
+
     async fn next(&self) -> std::io::Result<UnixStream> {
         self.accept().await.map(|(stream, _)| stream)
     }
@@ -114,7 +120,9 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
     let mut told: Option<Instant> = None;
     let mut spare = Spare::default();
     loop {
-        spare.renew();
+        if L::HAS_SPARE {
+            spare.renew();
+        }
         let accepted = async { (guests.place().await, listener.next().await) };
         let accepted = tokio::select! {
             biased;
@@ -170,7 +178,9 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
 async fn turn_away<L: Listener>(listener: &L, stop: &Stop) {
     let Some(Ok(stream)) = listener.next().now_or_never() else { return };
     // The body is read: to close a socket with something unread resets the connection, and the answer may be lost.
-    let refuse = async |_: Bytes| {
+    let refuse = async |body: Body| {
+        let mut pieces = body.into_data_stream();
+        while let Some(Ok(_)) = pieces.next().await {}
         (StatusCode::SERVICE_UNAVAILABLE, [(header::CONNECTION, "close")], NO_FILES)
     };
     let router = Router::new().fallback(refuse);
@@ -213,9 +223,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Body;
     use axum::routing::get;
-    use futures::FutureExt as _;
     use tokio::io::AsyncReadExt as _;
 
     use super::*;

@@ -54,7 +54,9 @@ pub enum EntryError {
         #[source]
         source: PathFault,
     },
-    #[error("hard link to `{target}`, which must come before it in the same layer")]
+    #[error("hard link to `{target}`, which does not come before it in the same layer")]
+    LinkMissing { target: String },
+    #[error("hard link to `{target}`")]
     Link {
         target: String,
         #[source]
@@ -292,8 +294,11 @@ impl Unpacker {
             .map_err(|source| EntryError::LinkPath { target: target(), source })?;
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY;
         let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { &directory };
-        let from = open_in_root(&self.root, directory, flags, Mode::empty())
-            .map_err(|source| EntryError::Link { target: target(), source })?;
+        let failed = |source: io::Error| match source.kind() {
+            io::ErrorKind::NotFound => EntryError::LinkMissing { target: target() },
+            _ => EntryError::Link { target: target(), source },
+        };
+        let from = open_in_root(&self.root, directory, flags, Mode::empty()).map_err(failed)?;
         let make = || linkat(&from, file, parent, name, AtFlags::empty());
         let made = match make() {
             Err(Errno::EEXIST) => {
@@ -307,7 +312,7 @@ impl Unpacker {
             }
             other => other,
         };
-        made.map_err(|errno| EntryError::Link { target: target(), source: errno.into() })
+        made.map_err(|errno| failed(errno.into()))
     }
 
     fn node(&mut self, parent: &OwnedFd, name: &OsStr, entry: &Entry) -> Result<()> {

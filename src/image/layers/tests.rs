@@ -293,7 +293,7 @@ fn nothing_is_written_outside_by_dots_paths_or_links() {
     assert!(refused.contains("hard link to `../outside/victim` refused"), "{refused}");
     let refused =
         place.refused(Archive::default().hard_link("link", &format!("{}/victim", outside(&place))));
-    assert!(refused.contains("No such file"), "{refused}");
+    assert!(refused.contains("does not come before it in the same layer"), "{refused}");
     // Through a link to the outside, absolute or relative: it stays in the layer, as if that were `/`.
     let place = Place::new();
     let to = outside(&place);

@@ -121,8 +121,11 @@ fn the_doctor_says_what_is_wrong_and_ends_accordingly() {
     }
     let moved = agent.dir().join("moved.hcl");
     std::fs::write(&moved, r#"addresses { http = "203.0.113.7" }"#).unwrap();
-    let out = agent.cli(&["doctor", "-config", moved.to_str().unwrap()]);
-    assert!(String::from_utf8_lossy(&out.stdout).contains("has no address 203.0.113.7"), "{out:?}");
+    let out = agent.cli(&["doctor", "-json", "-config", moved.to_str().unwrap()]);
+    let findings: Vec<serde_json::Value> = serde_json::from_slice(&out.stdout).unwrap();
+    let config = findings.iter().find(|finding| finding["Check"] == "config").unwrap();
+    assert_eq!(config["State"], "bad");
+    assert!(config["Found"].as_str().unwrap().contains("has no address 203.0.113.7"), "{config}");
 }
 
 #[test]
