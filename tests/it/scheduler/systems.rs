@@ -6,6 +6,10 @@ use stead::model::*;
 
 use super::world::{World, group, job, node, rolling};
 
+fn kernel_is(name: &str) -> Constraint {
+    Constraint { left: "${attr.kernel.name}".into(), right: name.into(), operator: "=".into() }
+}
+
 #[test]
 fn a_system_job_is_once_on_every_node_also_on_later_ones() {
     let mut world = World::with_nodes(3);
@@ -29,11 +33,7 @@ fn nodes_that_may_not_run_it_are_no_failure_and_full_ones_are() {
     other.attributes.insert("kernel.name".into(), "windows".into());
     world.add_node(other);
     let mut logs = job("logs", JobType::System, vec![group("app", 1, 100, 100)]);
-    logs.constraints.push(Constraint {
-        left: "${attr.kernel.name}".into(),
-        right: "linux".into(),
-        operator: "=".into(),
-    });
+    logs.constraints.push(kernel_is("linux"));
     world.register(logs.clone());
     let outcome = world.run("logs");
     assert!(outcome.is_complete() && outcome.blocked.is_none());
@@ -46,11 +46,7 @@ fn nodes_that_may_not_run_it_are_no_failure_and_full_ones_are() {
 
 fn for_windows(id: &str, kind: JobType) -> Job {
     let mut job = job(id, kind, vec![group("app", 1, 100, 100)]);
-    job.constraints.push(Constraint {
-        left: "${attr.kernel.name}".into(),
-        right: "windows".into(),
-        operator: "=".into(),
-    });
+    job.constraints.push(kernel_is("windows"));
     job
 }
 
