@@ -195,7 +195,8 @@ pub(super) fn ending_certificates(config: &Config) -> Vec<String> {
     let https = config.https.as_ref().map(|files| &files.cert);
     let rpc = config.tls.as_ref().filter(|files| !files.is_own).map(|files| &files.cert);
     let ending = |cert: &PathBuf| {
-        let left = renewing::valid_for(cert);
+        // One that cannot be read has an error of its own.
+        let left = renewing::time_left(cert)?;
         let when = match left.as_secs() / (24 * 60 * 60) {
             _ if left >= SOON => return None,
             _ if left.is_zero() => "has ended: nobody believes it any more".to_owned(),
@@ -206,8 +207,7 @@ pub(super) fn ending_certificates(config: &Config) -> Vec<String> {
             cert.display()
         ))
     };
-    // One that is not there has an error of its own.
-    https.into_iter().chain(rpc).filter(|cert| cert.exists()).filter_map(ending).collect()
+    https.into_iter().chain(rpc).filter_map(ending).collect()
 }
 
 /// Takes the data directory, which is made when there is none. Two servers on one log would destroy it.

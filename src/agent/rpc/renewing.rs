@@ -136,13 +136,17 @@ impl From<AuthorityError> for RpcError {
     }
 }
 
-/// How long the certificate in this file is still good for; nothing when it cannot be read.
+/// As [`time_left`], for who replaces it: one that cannot be read is as bad as one that has ended.
 pub(in crate::agent) fn valid_for(cert: &Path) -> Duration {
-    let Ok(chain) = certificates(cert) else { return Duration::ZERO };
-    let own = chain.first().and_then(|own| parse_x509_certificate(own).ok());
-    let end = own.map_or(0, |(_, own)| own.validity().not_after.timestamp());
-    let end = end.saturating_mul(1_000_000_000);
-    Duration::from_nanos(u64::try_from(end.saturating_sub(clock::unix_nanos())).unwrap_or(0))
+    time_left(cert).unwrap_or_default()
+}
+
+/// How long the certificate in this file is still good for; none when the file holds no certificate.
+pub(in crate::agent) fn time_left(cert: &Path) -> Option<Duration> {
+    let chain = certificates(cert).ok()?;
+    let (_, own) = parse_x509_certificate(chain.first()?).ok()?;
+    let end = own.validity().not_after.timestamp().saturating_mul(1_000_000_000);
+    Some(Duration::from_nanos(u64::try_from(end.saturating_sub(clock::unix_nanos())).unwrap_or(0)))
 }
 
 #[cfg(test)]
@@ -165,6 +169,7 @@ mod tests {
         let secret = std::fs::read(&files.key).unwrap();
         std::fs::write(&files.cert, "spoilt").unwrap();
         assert!(valid_for(&files.cert).is_zero());
+        assert_eq!(time_left(&files.cert), None);
         let signer = Signer::Own(authority);
         let renewing = Renewing { files: files.clone(), region: "global".to_owned(), signer };
         assert_eq!(renewing.renew().await, LOOK);
