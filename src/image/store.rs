@@ -1,13 +1,13 @@
 //! ◇ The store of images of one node.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, OwnedMutexGuard, Semaphore};
 
-use super::catalog::{Catalog, Kept, Record, Removal};
+use super::catalog::{Catalog, Kept, Record, Removal, Target};
 use super::config::ImageConfig;
 use super::credentials::Auth;
 use super::digest::Digest;
@@ -107,8 +107,8 @@ pub(super) struct Inner {
     catalog: Mutex<Catalog>,
     /// One lock per thing being fetched, so that it is fetched once.
     fetching: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
-    /// Whoever writes `names.json` holds this.
-    names_writer: tokio::sync::Mutex<()>,
+    /// What this store wrote into `names.json` last. Whoever writes the file holds this.
+    saved_names: Arc<tokio::sync::Mutex<Option<BTreeMap<String, Target>>>>,
     opened: Instant,
     /// Told when an image is let go.
     released: Notify,
@@ -208,13 +208,18 @@ impl Inner {
         lost.is_empty()
     }
 
-    /// Writes the names as they now are.
+    /// Writes the names as they now are, unless the file has them: each start of a task may ask, and would wait for the disk.
     pub(super) async fn save_names(self: &Arc<Self>) -> Result<(), ImageError> {
         let inner = Arc::clone(self);
-        let _writing = self.names_writer.lock().await;
+        let mut saved = Arc::clone(&self.saved_names).lock_owned().await;
         blocking("names of images", move || {
             let names = inner.catalog().names().clone();
-            inner.disk.write_names(&names)
+            // A write that fails may have replaced the file all the same.
+            if saved.take().as_ref() != Some(&names) {
+                inner.disk.write_names(&names)?;
+            }
+            *saved = Some(names);
+            Ok(())
         })
         .await
     }
@@ -267,7 +272,7 @@ impl Store {
                 slots: Semaphore::new(PARALLEL_LAYERS),
                 catalog: Mutex::new(catalog),
                 fetching: Mutex::default(),
-                names_writer: tokio::sync::Mutex::default(),
+                saved_names: Arc::default(),
                 opened: clock::monotonic(),
                 released: Notify::new(),
             }),

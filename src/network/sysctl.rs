@@ -92,6 +92,13 @@ pub(crate) fn has_ipv6() -> bool {
     read("net/ipv6/conf/all/disable_ipv6").is_ok_and(|value| value == "0")
 }
 
+/// Keeps the host from speaking IPv6 on a port of a bridge, where it would take an address and tell every other port so. What passes
+/// through the port is not touched.
+pub(crate) fn mute_ipv6(port: &str) {
+    // Missing without IPv6, and nothing depends on it.
+    write(&format!("net/ipv6/conf/{port}/disable_ipv6"), "1").unwrap_or_default();
+}
+
 /// Links whose router advertisements are heeded only as long as the host forwards nothing.
 pub(crate) fn links_that_heed_advertisements() -> Vec<String> {
     let Ok(entries) = std::fs::read_dir("/proc/sys/net/ipv6/conf") else { return Vec::new() };

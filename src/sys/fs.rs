@@ -1,7 +1,7 @@
 //! ◇ Files: atomic replacement, and opening what somebody hostile may have prepared.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::UnixListener;
@@ -83,7 +83,11 @@ pub fn stretch_wal(path: &Path, length: u64) -> io::Result<()> {
     wal.push("-wal");
     let mut wal = OpenOptions::new().append(true).open(wal)?;
     let missing = length.saturating_sub(wal.metadata()?.len());
-    io::copy(&mut io::repeat(0).take(missing), &mut wal).map(drop)
+    let missing = usize::try_from(missing).map_err(io::Error::other)?;
+    // Not `io::repeat`, which fills its buffer anew for each write, byte by byte.
+    let zeros = vec![0; 64 << 10];
+    let mut parts = (0..missing).step_by(zeros.len());
+    parts.try_for_each(|done| wal.write_all(&zeros[..zeros.len().min(missing - done)]))
 }
 
 /// Bytes that may still be written where `path` is, none at all on a disk that takes no writes; nothing when that cannot be found out.

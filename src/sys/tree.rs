@@ -48,7 +48,12 @@ fn dissolve(
         // subvolumes anywhere: so this goes no deeper than here.
         (Err(Errno::EXDEV), [top]) => dissolve(inside, child, &[*top, inside], moved),
         (done, _) => Ok(done?),
-    })? {}
+    })? {
+        // Mostly one sweep was enough, and to try costs less than to look.
+        if is_removed(parent, name)? {
+            return Ok(());
+        }
+    }
     Ok(unlinkat(parent, name, UnlinkatFlags::RemoveDir)?)
 }
 

@@ -69,7 +69,7 @@ pub fn look(config: &ClientConfig) -> Fingerprint {
     let free = own(config.overrides.disk_free_mb, disk.free);
     found.disk_free_mb = free >> 20;
     let storage = vec![
-        ("unique.storage.volume", disk.device),
+        ("unique.storage.volume", system::device(&config.alloc_dir).unwrap_or_default()),
         ("unique.storage.bytestotal", total.to_string()),
         ("unique.storage.bytesfree", free.to_string()),
     ];

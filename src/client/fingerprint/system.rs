@@ -56,7 +56,6 @@ fn cgroups_version(root: &Path) -> &'static str {
 /// The file system allocations are kept on.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    pub device: String,
     pub total: i64,
     pub free: i64,
 }
@@ -68,17 +67,13 @@ pub(super) fn disk(dir: &Path) -> Disk {
     let bytes = |blocks: u64| {
         i64::try_from(blocks.saturating_mul(stat.fragment_size())).unwrap_or(i64::MAX)
     };
-    Disk {
-        device: device(dir).unwrap_or_default(),
-        total: bytes(stat.blocks()),
-        free: bytes(stat.blocks_available()),
-    }
+    Disk { total: bytes(stat.blocks()), free: bytes(stat.blocks_available()) }
 }
 
-/// What is mounted where `dir` is.
-fn device(dir: &Path) -> Option<String> {
+/// What is mounted where `dir` is. Reads the table of all mounts, to which each task adds some.
+pub(super) fn device(dir: &Path) -> Option<String> {
     use std::os::unix::fs::MetadataExt as _;
-    let id = fs::metadata(dir).ok()?.dev();
+    let id = dir.ancestors().find_map(|dir| fs::metadata(dir).ok())?.dev();
     let (major, minor) = (nix::sys::stat::major(id), nix::sys::stat::minor(id));
     let wanted = format!("{major}:{minor}");
     let table = fs::read_to_string("/proc/self/mountinfo").ok()?;

@@ -17,12 +17,16 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use nix::poll::{PollTimeout, poll};
+use nix::sys::statfs::{CGROUP2_SUPER_MAGIC, statfs};
 
 use self::limits::{Limits, Setting, Version};
 use crate::model::cores;
 
 /// v1 controllers a task is put into. Others (blkio, devices, …) libcontainer joins by itself.
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "cpuset", "freezer", "memory", "pids"];
+
+/// Where v2 is mounted when it is alone, and the hierarchies of v1 are below.
+const USUAL: &str = "/sys/fs/cgroup";
 
 /// Where the cgroup filesystems are mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +42,10 @@ impl Layout {
         static FOUND: OnceLock<Layout> = OnceLock::new();
         if let Some(found) = FOUND.get() {
             return Ok(found.clone());
+        }
+        // As libcontainer tells, and without that list: each shim asks anew.
+        if statfs(USUAL).is_ok_and(|found| found.filesystem_type() == CGROUP2_SUPER_MAGIC) {
+            return Ok(FOUND.get_or_init(|| Self::V2(USUAL.into())).clone());
         }
         let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
         let found = Self::parse(&mountinfo).ok_or_else(|| {
@@ -209,7 +217,7 @@ impl Cgroup {
         let mut dirs = self.dirs();
         if let Layout::V1(_) = self.layout {
             // Every mounted hierarchy, named or not: what is not there is skipped.
-            for entry in fs::read_dir("/sys/fs/cgroup")?.flatten() {
+            for entry in fs::read_dir(USUAL)?.flatten() {
                 dirs.push(entry.path().join(&self.path));
             }
         }
@@ -358,9 +366,12 @@ fn delegate(mount: &Path, path: &Path) -> io::Result<()> {
     let below: Vec<_> = path.components().collect();
     for (depth, part) in below.iter().enumerate() {
         let available = fs::read_to_string(dir.join("cgroup.controllers"))?;
+        let control = dir.join("cgroup.subtree_control");
+        // Each write takes the lock of all cgroups, also one that changes nothing.
+        let passed = fs::read_to_string(&control)?;
         for controller in available.split_whitespace() {
-            if ["cpu", "cpuset", "memory", "pids", "io"].contains(&controller) {
-                let control = dir.join("cgroup.subtree_control");
+            let is_wanted = ["cpu", "cpuset", "memory", "pids", "io"].contains(&controller);
+            if is_wanted && passed.split_whitespace().all(|one| one != controller) {
                 // One by one: a controller that cannot be passed on must not keep the others back.
                 drop(write_value(&control, &format!("+{controller}")));
             }

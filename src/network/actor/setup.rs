@@ -157,6 +157,7 @@ impl Actor {
             let again = self.links.delete(veth).and_then(|()| self.links.add_veth(&wanted));
             again.map_err(failed("create"))?;
         }
+        sysctl::mute_ipv6(veth);
         self.links.hairpin(veth).map_err(failed("allow hairpin"))?;
         configure(made.links, v4, v6.as_ref()).map_err(failed("configure its peer"))?;
         // The bridge has a carrier only when a port runs.

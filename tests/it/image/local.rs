@@ -1,6 +1,7 @@
 //! Images in files, as other tools write them.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use stead::image::{Progress, PullPolicy, Reference};
 use stead::sys::command::command;
@@ -41,6 +42,29 @@ fn a_layout_directory_is_read_again_when_it_has_changed() {
         // What was taken stays usable when the directory is gone.
         fs::remove_dir_all(place.path("layout")).unwrap();
         assert_eq!(ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap().id, one.id);
+    });
+}
+
+#[test]
+fn names_are_written_only_when_one_is_new() {
+    if !is_root() {
+        return;
+    }
+    let place = Place::new();
+    small("one").write_layout(&place.path("layout"), "v1");
+    let name = format!("oci:{}", place.path("layout").display());
+    let names = place.path("store").join("names.json");
+    let store = place.store();
+    // The file is replaced, so one that is held open has no name afterwards.
+    let is_written_for = async |name: &str| {
+        let before = fs::File::open(&names).unwrap();
+        ensure(&store, name, PullPolicy::Always).await.unwrap();
+        before.metadata().unwrap().nlink() == 0
+    };
+    runtime().block_on(async {
+        ensure(&store, &name, PullPolicy::Always).await.unwrap();
+        assert!(!is_written_for(&name).await);
+        assert!(is_written_for(&format!("{name}:v1")).await);
     });
 }
 

@@ -65,6 +65,11 @@ fn a_published_port_answers_from_everywhere_and_keeps_the_clients_address() {
         both(&inside(&neighbour), HOST, 18080, gateway).await;
         both(&inside(&neighbour), &v4, 8080, &neighbour.address.unwrap().to_string()).await;
 
+        // All that without an address of the host on the ports of the bridge.
+        let host = world.host.clone();
+        let ports = blocking(move || host.sh("ip -brief address show | grep ^vs")).await;
+        assert!(ports.lines().count() == 2 && !ports.contains("fe80:"), "{ports}");
+
         // Out into the world, with the host's address.
         let _outside = world.client.serve(9000);
         both(&own, CLIENT, 9000, HOST).await;
