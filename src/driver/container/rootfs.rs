@@ -6,10 +6,10 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, open};
+use nix::fcntl::{OFlag, open, readlinkat};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
@@ -113,6 +113,11 @@ pub(super) enum Access {
     ReadOnly,
 }
 
+/// Covers `dir` with room in memory for the places of [`stage`], which then go with the shim and cost the disk nothing.
+pub(super) fn make_stage(dir: &Path) -> io::Result<()> {
+    Ok(mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), Some("mode=755,size=4k"))?)
+}
+
 /// A place in the state directory where the opened source is mounted, for libcontainer to bind from.
 pub(super) fn stage(
     source: &OwnedFd,
@@ -194,6 +199,65 @@ pub(super) fn unlink_dangling(root: &Path, name: &str) -> io::Result<()> {
     match opened.and_then(|etc| Ok(unlinkat(&etc, name, UnlinkatFlags::NoRemoveDir)?)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
+    }
+}
+
+/// What a mount covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    Directory,
+    File,
+}
+
+/// Makes what a link on the way to `target` leads to, where the root lacks it; nothing when there is no link on the way. Docker: so
+/// `/etc/localtime` can be mounted into an image without time zones.
+pub(super) fn make_linked(root: &Path, target: &Path, shape: Shape) -> io::Result<()> {
+    let root = directory(root)?;
+    let end = follow(root.as_fd(), target)?;
+    if end == target {
+        return Ok(());
+    }
+    match shape {
+        Shape::Directory => make_dirs(root.as_fd(), &end, Resolve::InRoot)?,
+        Shape::File => {
+            make_dirs(root.as_fd(), end.parent().unwrap_or(&end), Resolve::InRoot)?;
+            let flags = OFlag::O_CREAT | OFlag::O_EXCL;
+            open_in_root(&root, &end, flags, Mode::from_bits_truncate(0o644))?;
+        }
+    }
+    // The kernel does not come back out of a directory that is not there.
+    open_in_root(&root, target, OFlag::O_PATH, Mode::empty()).map(drop)
+}
+
+/// `path` without links, as if `root` were `/`. What it leads to need not exist.
+fn follow(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
+    /// As the kernel's `MAXSYMLINKS`.
+    const MOST_LINKS: usize = 40;
+    /// As its `PATH_MAX`.
+    const LONGEST: usize = 4096;
+    let (mut done, mut left, mut links) = (PathBuf::from("/"), path.to_owned(), 0);
+    loop {
+        let mut parts = left.components();
+        let Some(part) = parts.next() else { return Ok(done) };
+        let mut rest = parts.as_path().to_owned();
+        if part == Component::ParentDir {
+            done.pop();
+        } else {
+            done.push(part);
+            let found = open_in_root(root, &done, OFlag::O_PATH | OFlag::O_NOFOLLOW, Mode::empty());
+            if let Some(link) = found.ok().and_then(|found| readlinkat(found, "").ok()) {
+                done.pop();
+                rest = Path::new(&link).join(rest);
+                links += 1;
+            }
+        }
+        if links > MOST_LINKS {
+            return Err(Errno::ELOOP.into());
+        }
+        if done.as_os_str().len() + rest.as_os_str().len() > LONGEST {
+            return Err(Errno::ENAMETOOLONG.into());
+        }
+        left = rest;
     }
 }
 

@@ -13,7 +13,7 @@ use nix::sys::stat::{Mode, major, minor};
 
 use super::chroot::HOST_DIRS;
 use super::plan::{ContainerPlan, Missing, Network, Reach, Root, Source};
-use super::rootfs::{self, Access};
+use super::rootfs::{self, Access, Shape};
 use super::spec::{self, Bind, DeviceNode, Guard, Input};
 use super::{caps, etc, runtime};
 use crate::driver::cgroup::Cgroup;
@@ -82,11 +82,11 @@ pub(in crate::driver) fn prepare(
             .map_err(failed_to(format!("make {work_dir}")))?;
     }
     let hostname = etc::hostname(plan, context.hostname.as_deref(), &context.alloc_id);
-    let mut binds = Stage { dir: private_dir(state, "binds")?, binds: Vec::new() };
+    let mut binds = Stage::new(state)?;
     binds.task_dirs(plan, context)?;
     binds.etc_files(plan, context, &root, &hostname)?;
     binds.volumes(plan, context, &root)?;
-    binds.check_targets(plan, &root)?;
+    binds.prepare_targets(plan, &root)?;
     let is_shown = |dir: &Path| binds.binds.iter().any(|bind| dir.starts_with(&bind.target));
     // Of an image it was made, if it was missing.
     let is_there = || root.join(work_dir.trim_start_matches('/')).is_dir();
@@ -334,6 +334,12 @@ struct Stage {
 }
 
 impl Stage {
+    fn new(state: &Path) -> Result<Self, String> {
+        let dir = private_dir(state, "binds")?;
+        rootfs::make_stage(&dir).map_err(failed_to("make room for its mounts"))?;
+        Ok(Self { dir, binds: Vec::new() })
+    }
+
     fn add(
         &mut self,
         source: &OwnedFd,
@@ -347,24 +353,34 @@ impl Stage {
         Ok(())
     }
 
-    /// A directory covers only a directory, and a file only a file. libcontainer would not say where they differ.
-    fn check_targets(&self, plan: &ContainerPlan, root: &Path) -> Result<(), String> {
+    /// A directory covers only a directory, and a file only a file. libcontainer would not say where they differ, nor that
+    /// a link leads nowhere.
+    fn prepare_targets(&self, plan: &ContainerPlan, root: &Path) -> Result<(), String> {
         let word = |is_dir| if is_dir { "directory" } else { "file" };
-        let targets = self
-            .binds
-            .iter()
-            .map(|bind| &bind.target)
-            .chain(plan.mounts.iter().map(|mount| &mount.target));
-        for Bind { source, target, .. } in &self.binds {
-            let is_hidden =
-                targets.clone().any(|above| above != target && target.starts_with(above));
-            let there = rootfs::kind(root, target).filter(|_| !is_hidden);
-            if let Some(there) = there.filter(|there| there.is_dir() != source.is_dir()) {
-                let (shown, there) = (word(source.is_dir()), word(there.is_dir()));
-                return Err(format!(
-                    "mount a {shown} at {}: the container has a {there} there",
-                    target.display()
-                ));
+        let bound = self.binds.iter().map(|bind| (&bind.target, bind.source.is_dir()));
+        let fresh = plan.mounts.iter().filter(|mount| matches!(mount.source, Source::Tmpfs { .. }));
+        let targets: Vec<_> = bound.chain(fresh.map(|mount| (&mount.target, true))).collect();
+        for &(target, is_dir) in &targets {
+            // What the root has below another mount does not count.
+            if targets.iter().any(|&(above, _)| above != target && target.starts_with(above)) {
+                continue;
+            }
+            match rootfs::kind(root, target) {
+                Some(there) if there.is_dir() != is_dir => {
+                    let (shown, there) = (word(is_dir), word(there.is_dir()));
+                    return Err(format!(
+                        "mount a {shown} at {}: the container has a {there} there",
+                        target.display()
+                    ));
+                }
+                None if plan.root == Root::Image => {
+                    let shape = if is_dir { Shape::Directory } else { Shape::File };
+                    rootfs::make_linked(root, target, shape).map_err(failed_to(format!(
+                        "make a place to mount {}",
+                        target.display()
+                    )))?;
+                }
+                Some(_) | None => {}
             }
         }
         Ok(())

@@ -54,6 +54,43 @@ async fn an_image_whose_resolv_conf_leads_nowhere_gets_one() {
 }
 
 #[tokio::test]
+async fn a_mount_on_a_link_that_leads_nowhere_is_made_where_it_leads() {
+    if !may_run("a_mount_on_a_link_that_leads_nowhere_is_made_where_it_leads") {
+        return;
+    }
+    let place = Box_::new("c-linked");
+    let context = context(&place);
+    let (base, outside) = (place.path("layers/base"), place.path("outside"));
+    symlink("../usr/share/zoneinfo/UTC", base.join("etc/localtime")).unwrap();
+    symlink("./chain", base.join("secrets")).unwrap();
+    symlink(format!("../../..{}", outside.display()), base.join("chain")).unwrap();
+    fs::write(context.dirs.local.join("zone"), "zone\n").unwrap();
+    fs::write(context.dirs.secrets.join("word"), "word\n").unwrap();
+    symlink("/var/scratch", base.join("scratch")).unwrap();
+    let mut config =
+        shell("grep -q ' /var/scratch tmpfs' /proc/mounts && cat /etc/localtime /secrets/word");
+    config["mount"] = json!([{"type": "tmpfs", "target": "/scratch"}]);
+    config["volumes"] = json!(["local/zone:/etc/localtime:ro"]);
+    assert_eq!(output(&place, config, context).await, "zone\nword\n");
+    assert!(!outside.exists());
+}
+
+#[tokio::test]
+async fn a_mount_on_links_that_cannot_be_followed_is_named() {
+    if !may_run("a_mount_on_links_that_cannot_be_followed_is_named") {
+        return;
+    }
+    for link in ["/local", "missing/../other", &format!("local/{}", "a/../".repeat(800))] {
+        let place = Box_::new("c-circle");
+        let context = context(&place);
+        symlink(link, place.path("layers/base/local")).unwrap();
+        let refused = place.try_start("docker", shell("true"), context).await.unwrap_err();
+        assert!(refused.to_string().contains("make a place to mount /local"), "{refused}");
+        place.assert_nothing_is_left();
+    }
+}
+
+#[tokio::test]
 async fn what_cannot_be_mounted_or_set_is_named() {
     if !may_run("what_cannot_be_mounted_or_set_is_named") {
         return;
