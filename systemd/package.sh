@@ -21,6 +21,7 @@ install -D -m 755 "$binary" "$tree/usr/bin/stead"
 install -d "$tree/usr/lib/systemd/system"
 sed 's,/usr/local/bin/,/usr/bin/,' systemd/stead.service >"$tree/usr/lib/systemd/system/stead.service"
 install -D -m 644 -t "$tree/usr/lib/udev/rules.d" systemd/99-zz-stead.rules
+install -D -m 644 systemd/modules.conf "$tree/usr/lib/modules-load.d/stead.conf"
 install -D -m 640 systemd/stead.hcl "$tree/etc/stead/stead.hcl"
 install -D -m 644 LICENSE "$tree/usr/share/doc/stead/copyright"
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::plan::{BINARY, CONFIG, CONFIG_DIR, DATA, Found, Goal, PACKAGED, RULES, Step, UNIT};
+use super::plan::{BINARY, CONFIG, CONFIG_DIR, DATA, DROP_INS, Found, Goal, PACKAGED, Step, UNIT};
 use crate::agent;
 use crate::sys::command::command;
 use crate::sys::fs::write_atomic;
@@ -27,11 +27,12 @@ pub fn look(goal: &Goal) -> anyhow::Result<Found> {
         );
     }
     let installed = fs::read(BINARY).ok();
+    let text_of = |path: &'static str| Some((path, fs::read_to_string(path).ok()?));
     Ok(Found {
         same_binary: installed.is_some() && installed == fs::read(&own).ok(),
         any_binary: installed.is_some(),
         unit: fs::read_to_string(UNIT).ok(),
-        rules: fs::read_to_string(RULES).ok(),
+        drop_ins: DROP_INS.iter().filter_map(|(path, _)| text_of(path)).collect(),
         config: fs::read_to_string(CONFIG).ok(),
         enabled: systemctl(&["is-enabled", "--quiet", "stead"]).is_ok(),
         active: systemctl(&["is-active", "--quiet", "stead"]).is_ok(),

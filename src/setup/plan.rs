@@ -1,6 +1,7 @@
 //! ◆ What has to be done so that stead is installed, or is not: from what was found on the machine to steps in order.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -10,8 +11,6 @@ pub const BINARY: &str = "/usr/local/bin/stead";
 pub const PACKAGED: &str = "/usr/bin/stead";
 /// The service.
 pub const UNIT: &str = "/etc/systemd/system/stead.service";
-/// What udev does about the links of allocations.
-pub const RULES: &str = "/etc/udev/rules.d/99-zz-stead.rules";
 /// The configuration's directory; every `.hcl` and `.json` in it counts.
 pub const CONFIG_DIR: &str = "/etc/stead";
 /// The file in it that people begin with.
@@ -23,8 +22,12 @@ pub const TOKEN: &str = "/var/lib/stead/join-token";
 
 /// The service's text.
 pub const UNIT_TEXT: &str = include_str!("../../systemd/stead.service");
-/// The text of the rules.
-const RULES_TEXT: &str = include_str!("../../systemd/99-zz-stead.rules");
+/// Files for other parts of systemd, each with its text: what udev does about the links of allocations, and which modules of the
+/// kernel are loaded at boot. Nobody has to be told that they changed.
+pub const DROP_INS: [(&str, &str); 2] = [
+    ("/etc/udev/rules.d/99-zz-stead.rules", include_str!("../../systemd/99-zz-stead.rules")),
+    ("/etc/modules-load.d/stead.conf", include_str!("../../systemd/modules.conf")),
+];
 /// The configuration to begin with.
 pub const CONFIG_TEXT: &str = include_str!("../../systemd/stead.hcl");
 
@@ -109,8 +112,8 @@ pub struct Found {
     pub any_binary: bool,
     /// The unit's text.
     pub unit: Option<String>,
-    /// The text of the rules for udev.
-    pub rules: Option<String>,
+    /// The texts of those [`DROP_INS`] that are there, by path.
+    pub drop_ins: BTreeMap<&'static str, String>,
     /// The configuration's text.
     pub config: Option<String>,
     /// Whether the agent starts with the machine.
@@ -193,9 +196,10 @@ fn install(found: &Found, steps: &mut Vec<Step>) {
     if !found.same_binary {
         steps.push(Step::Copy(BINARY));
     }
-    if found.rules.as_deref() != Some(RULES_TEXT) {
-        // udev notices by itself.
-        steps.push(Step::Write { path: RULES, text: RULES_TEXT.into(), mode: 0o644 });
+    for (path, text) in DROP_INS {
+        if found.drop_ins.get(path).is_none_or(|there| there != text) {
+            steps.push(Step::Write { path, text: text.into(), mode: 0o644 });
+        }
     }
     if found.unit.as_deref() != Some(UNIT_TEXT) {
         steps.push(Step::Write { path: UNIT, text: UNIT_TEXT.into(), mode: 0o644 });
@@ -226,9 +230,7 @@ fn remove(found: &Found, purge: bool) -> Vec<Step> {
         steps.push(Step::Delete(UNIT));
         steps.push(Step::Systemctl(&["daemon-reload"]));
     }
-    if found.rules.is_some() {
-        steps.push(Step::Delete(RULES));
-    }
+    steps.extend(found.drop_ins.keys().copied().map(Step::Delete));
     if found.any_binary {
         steps.push(Step::Delete(BINARY));
     }
@@ -249,7 +251,7 @@ mod tests {
         Found {
             same_binary: true,
             any_binary: true,
-            rules: Some(RULES_TEXT.to_owned()),
+            drop_ins: DROP_INS.map(|(path, text)| (path, text.to_owned())).into(),
             unit: Some(UNIT_TEXT.to_owned()),
             config: Some(CONFIG_TEXT.to_owned()),
             enabled: true,
@@ -326,6 +328,7 @@ mod tests {
                 "write /etc/stead/stead.hcl (mode 0640)",
                 "copy this program to /usr/local/bin/stead",
                 "write /etc/udev/rules.d/99-zz-stead.rules (mode 0644)",
+                "write /etc/modules-load.d/stead.conf (mode 0644)",
                 "write /etc/systemd/system/stead.service (mode 0644)",
                 "systemctl daemon-reload",
                 "systemctl enable stead",

@@ -39,11 +39,22 @@ still() { # SECONDS WHAT COMMAND… : succeeds each time for that long
 }
 alloc() { stead job status -verbose machine | awk -v group="$1" 'length($1) == 36 && $5 == group { print $1; exit }'; }
 pid_of() { pgrep -f "$1" | head -1; }
+modules() { cut -d' ' -f1 /proc/modules; }
+is_listed() { # whether stead's list of modules, with those that they need, has all that were loaded for it
+  local listed
+  # shellcheck disable=SC2046
+  listed=$(modprobe --show-depends -a $(grep -v '^#' /etc/modules-load.d/stead.conf)) || return
+  sed 's,.*/,,; s,\.ko.*,,; y,-,_,' <<<"$listed" >>/run/modules
+  # That one is part of nf_tables since Linux 6.3, where to name it would be an error at each boot.
+  ! modules | grep -vxF -f /run/modules -e nft_objref
+}
 cgroup_of() { echo "/sys/fs/cgroup$(sed 's/^0:://' "/proc/$1/cgroup")"; }
 
 say "$(uname -r), $(stat -f -c %T /sys/fs/cgroup) at /sys/fs/cgroup"
 ok "the machine has cgroup v2" test "$(stat -f -c %T /sys/fs/cgroup)" = cgroup2fs
 ip link set lo up
+udevadm settle
+modules >/run/modules
 ok "stead setup installs and starts it" /srv/stead setup -yes
 ok "it starts with the machine" systemctl is-enabled stead
 ok "a second setup finds nothing to do" sh -c '/srv/stead setup -dry-run | grep "is installed and runs"'
@@ -53,6 +64,9 @@ until_ok "the node is ready" sh -c 'test -n "$(stead node status -quiet -filter 
 ok "stead job run" stead job run -detach /srv/jobs.hcl
 until_ok "the container answers on its published port" curl -sf http://127.0.0.1:8080/
 grep -q "served inside the machine" /run/out || { say "FAILED: another page"; failed=1; }
+ok "the modules that it took are loaded at the next boot" is_listed
+ok "udev has no complaint" sh -c 'udevadm settle && journalctl -b -q -p warning -u systemd-udevd >/run/warned &&
+  ! grep "stead\|vs[0-9a-f]" /run/warned'
 ok "its link is no device of systemd's" sh -c 'udevadm settle && ls -d /sys/class/net/vs* &&
   systemctl -t device --state=active >/run/devices && ! grep net-vs /run/devices'
 ok "udev runs systemd-sysctl for the bridge alone" sh -c 'runs() { udevadm test "$1" 2>/dev/null | grep systemd-sysctl; }
@@ -156,7 +170,7 @@ ok "another job" stead job run -detach /srv/jobs.hcl
 until_ok "it runs" pgrep -f '[s]leep 100000'
 ok "stead setup -remove" /srv/stead setup -remove -yes
 ok "no task is left" sh -c '! pgrep -f "[s]leep 100000|[h]ttpd -f|[s]tead-shim"'
-ok "nor program and service" sh -c '[ ! -e /usr/local/bin/stead ] && ! ls /etc/udev/rules.d/*stead* && ! systemctl cat stead'
+ok "nor program and service" sh -c '[ ! -e /usr/local/bin/stead ] && ! find /etc/udev /etc/modules-load.d | grep stead && ! systemctl cat stead'
 ok "the package installs and starts it" dpkg -i /srv/stead.deb
 until_ok "the job of before runs again" pgrep -f '[s]leep 100000'
 ok "the package is purged" dpkg --purge stead

@@ -74,8 +74,9 @@ machine_disk() {
   rm -rf "$root"
 }
 
+# With qemu's own choice of a processor. One with all features has the kernel load and try modules for them, far into the boot.
 machine_boot() {
-  qemu-system-x86_64 -machine accel=tcg -cpu max "${processors[@]}" -m 2048 -nographic -no-reboot -nic none \
+  qemu-system-x86_64 -machine accel=tcg "${processors[@]}" -m 2048 -nographic -no-reboot -nic none \
     -kernel "$work/vmlinuz" -initrd "$work/initrd" -drive "file=$work/disk,if=virtio,format=raw,cache=unsafe" \
     -append "root=/dev/vda rw console=ttyS0 quiet panic=-1 systemd.show_status=0 $*" \
     </dev/null >"$work/console" 2>&1 &

@@ -3,7 +3,8 @@
 #
 #   reboot.sh [STEAD_BINARY [CONTAINERS [wall|instructions]]]     twenty, each a job, by the wall clock when nothing is said
 #
-# Counted is from the start of the agent, or of the first unit, until the program of the last container began. Without kvm all is
+# Counted is from the start of the agent, or of the first unit, until the program of the last container began; and from the start of
+# the kernel, since modules are loaded before either. Each has the share of the processor that its units ask for. Without kvm all is
 # slow: compare what stands beside each other, not machines. The Podman of Debian 12 has no quadlets yet: its units are those that
 # `podman generate systemd` writes, which do the same. With STEAD_VM_DEBIAN=13 they are quadlets.
 #

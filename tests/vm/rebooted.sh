@@ -13,10 +13,10 @@ containers=$(word containers)
 programs() { pgrep -f '^/bin/busybox httpd -f -p 80'; }
 until_all_run() {
   local n
-  for n in $(seq 100); do
+  for n in $(seq 50); do
+    # Late and seldom: looking takes the processor from what is measured, and when they began is noted by the kernel.
+    read -rt 10 <> <(:)
     if [ "$(programs | wc -l)" = "$containers" ]; then return; fi
-    # Seldom: looking takes the processor from what is measured, and when they began is noted by the kernel.
-    read -rt 5 <> <(:)
   done
   stead job status
   fail "$(programs | wc -l) of $containers run after some minutes"
@@ -103,18 +103,22 @@ JOB
     done
     until_all_run
     make_units
+    # Neither needs them.
+    systemctl -q mask podman podman-restart podman-auto-update podman-clean-transient || fail "mask Podman's own services"
     ;;
   look)
     until_all_run
-    say "$containers jobs run $(took stead) s after the agent's start"
-    # Nothing of it is left for the next boot.
+    say "$containers jobs run $(took stead) s after the agent's start, $(last_began) s after the kernel's"
+    # Nothing of it is left for the next boot, but that Podman finds the same modules loaded.
+    cp /etc/modules-load.d/{stead,peer}.conf
     stead setup -remove -yes >/dev/null || fail "stead setup -remove"
     enable_units || fail "enable Podman's units"
     ;;
   peer)
     until_all_run
+    kind=$(has_quadlets && echo quadlet || echo unit)
     # shellcheck disable=SC2046
-    say "$containers containers run $(took $(units)) s after the start of Podman's first $(has_quadlets && echo quadlet || echo unit)"
+    say "$containers containers run $(took $(units)) s after the start of Podman's first $kind, $(last_began) s after the kernel's"
     ;;
 esac
 sync
