@@ -132,7 +132,9 @@ fn line(id: &str, task: &str, what: &str) -> String {
 
 fn troubles(events: &[Value]) -> impl Iterator<Item = &Value> {
     let before = std::iter::once("").chain(events.iter().map(|event| text(event, "Type")));
-    events.iter().zip(before).filter_map(|(event, before)| {
+    // What follows is the end that another task brought about.
+    let own = events.iter().take_while(|event| text(event, "Type") != "Sibling Task Failed");
+    own.zip(before).filter_map(|(event, before)| {
         let is_trouble = match text(event, "Type") {
             "Driver Failure"
             | "Setup Failure"
@@ -185,6 +187,16 @@ mod tests {
             told[0].ends_with("; `stead var put nomad/jobs/web NAME=VALUE` makes it"),
             "{told:?}"
         );
+    }
+
+    #[test]
+    fn the_task_that_failed_is_named_and_not_one_that_ended_for_it() {
+        let cause = [event("Setup Failure", "no such user", 0)];
+        let victim = [event("Sibling Task Failed", "", 0), event("Terminated", "Signal: 9", 137)];
+        let tasks = json!({ "cause": { "Events": cause }, "victim": { "Events": victim } });
+        let alloc = json!({ "ID": "7ef6e862-da86", "TaskStates": tasks });
+        let told = Troubles::default().latest(&alloc, false).unwrap();
+        assert!(told.ends_with("Setup Failure: no such user"), "{told}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! ◇ A server's port: nodes and servers come in.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use super::founding::{FOUNDING, Founding};
 use super::joining::{self, JOIN};
 use super::node_calls::{self, Who};
 use super::nodes::Nodes;
+use super::refusals::Refusals;
 use super::renewing::{self, RENEW};
 use super::tls::{Role, Tls};
 use super::way::Leader;
@@ -29,6 +30,7 @@ use super::{Body, REVERSE, Refusal, RpcError, message, others, whole};
 use crate::http::{self as api, Router, Station};
 use crate::raft::RpcKind;
 use crate::server::Server;
+use crate::sys::clock;
 use crate::sys::report::Kind;
 use crate::sys::tasks::{Stop, Tasks};
 
@@ -74,6 +76,7 @@ const JOIN_TOKEN: &str = "/v1/operator/join-token";
 /// Takes whoever has a certificate of the cluster until told to stop.
 pub(in crate::agent) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
     let introductions = Arc::new(Semaphore::new(INTRODUCTIONS));
+    let refusals = Arc::new(Mutex::new(Refusals::default()));
     loop {
         let accepted = async {
             let place = Arc::clone(&introductions).acquire_owned().await;
@@ -91,7 +94,7 @@ pub(in crate::agent) async fn serve(port: Port, listener: TcpListener, stop: Sto
             continue;
         };
         let (port, stop) = (port.clone(), port.tasks.stop_token());
-        let tasks = port.tasks.clone();
+        let (tasks, refusals) = (port.tasks.clone(), Arc::clone(&refusals));
         tasks.spawn("rpc connection", async move {
             let taken = async {
                 let introduced = port.introduce(stream).await;
@@ -105,9 +108,13 @@ pub(in crate::agent) async fn serve(port: Port, listener: TcpListener, stop: Sto
                 // Dropped by the stop only.
                 ended = taken => ended,
             };
+            let is_news = |error: &RpcError| {
+                let mut refusals = refusals.lock().unwrap_or_else(PoisonError::into_inner);
+                refusals.is_news(peer.ip(), &error.reason, clock::uptime())
+            };
             match ended {
                 // Somebody tried to come in who may not: its owner looks for why, most likely.
-                Err(error) if error.kind == Kind::Denied => {
+                Err(error) if error.kind == Kind::Denied && is_news(&error) => {
                     tracing::warn!(%peer, %error, "rpc connection refused");
                 }
                 Ok(()) | Err(_) => tracing::debug!(%peer, ?ended, "rpc connection ended"),

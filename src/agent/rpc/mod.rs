@@ -30,6 +30,7 @@ pub(super) mod nodes;
 pub(super) mod others;
 mod outage;
 pub(super) mod peers;
+mod refusals;
 pub(super) mod renewed;
 pub(super) mod renewing;
 pub(super) mod returned;

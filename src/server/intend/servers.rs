@@ -121,7 +121,7 @@ impl Server {
         }
     }
 
-    /// Lets another server lead, and waits until it does.
+    /// Lets another server lead, and waits until it does. Refused for one that has no vote or does not answer.
     pub async fn hand_over(&self, id: &str) -> Result<(), ServerError> {
         let server = self.server_named(id)?;
         if server.is_leader {
@@ -129,6 +129,15 @@ impl Server {
         }
         if server.role != Role::Voter {
             let text = format!("server `{}` has no vote, so it cannot lead", server.member.name);
+            return Err(ServerError::Conflict(text));
+        }
+        // Who leads steps down at once, whether or not the other is there to take over.
+        let silence = self.raft().progress().get(&server.id).and_then(|progress| progress.silence);
+        if self.is_leading() && silence.is_none_or(|silence| silence >= HEARD) {
+            let text = format!(
+                "server `{}` does not answer, so it cannot lead; `stead operator autopilot health` shows who does",
+                server.member.name
+            );
             return Err(ServerError::Conflict(text));
         }
         self.raft().transfer_leader(server.id).await.map_err(ServerError::Propose)?;

@@ -86,6 +86,12 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
     eventually("another leads", || leader(&others[0]).filter(|leader| *leader != first.0.address));
     others[0].ok(&["var", "put", "b", "k=new"]);
     assert_eq!(others[1].ok(&["var", "get", "-item", "k", "a"]), "v", "its key came along");
+    let lost = format!("{}:4647", first.0.address);
+    eventually("it is not asked to lead", || {
+        let out =
+            others[0].cli(&["operator", "raft", "transfer-leadership", "-peer-address", &lost]);
+        String::from_utf8_lossy(&out.stderr).contains("does not answer").then_some(())
+    });
     first.0.launch();
     first.0.answers();
     assert_eq!(first.0.alloc_with("sleeper", "running")["ID"], alloc);
