@@ -41,6 +41,15 @@ Description: orchestrator for containers and services on one machine, or a few
  Runs jobs written for Nomad: containers without a daemon, networks, service
  discovery, templates and secrets in one program.
 END
+cat >"$tree/DEBIAN/preinst" <<'END'
+#!/bin/sh
+set -e
+if [ "$1" = install ] && grep -qs /usr/local/bin/stead /etc/systemd/system/stead.service; then
+  echo "stead was installed by 'stead setup', whose service would hide this one. Run 'stead setup -remove' first:" >&2
+  echo "jobs and configuration stay, and tasks run again with the package." >&2
+  exit 1
+fi
+END
 cat >"$tree/DEBIAN/postinst" <<'END'
 #!/bin/sh
 set -e
@@ -55,15 +64,18 @@ cat >"$tree/DEBIAN/prerm" <<'END'
 set -e
 if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
   systemctl stop stead
-  /usr/bin/stead agent -config /etc/stead -end-tasks
+  if [ -d /etc/stead ]; then set -- -config /etc/stead; else set --; fi
+  /usr/bin/stead agent "$@" -end-tasks
   systemctl disable stead
 fi
 END
 cat >"$tree/DEBIAN/postrm" <<'END'
 #!/bin/sh
 set -e
-if [ "$1" = purge ]; then rm -rf /var/lib/stead; fi
+if [ "$1" = purge ]; then
+  if mountpoint -q /var/lib/stead; then find /var/lib/stead/ -mindepth 1 -delete; else rm -rf /var/lib/stead; fi
+fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 END
-chmod 755 "$tree/DEBIAN/postinst" "$tree/DEBIAN/prerm" "$tree/DEBIAN/postrm"
+chmod 755 "$tree"/DEBIAN/{preinst,postinst,prerm,postrm}
 dpkg-deb --root-owner-group --build "$tree" "$out/stead_${version}_$architecture.deb"

@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,7 +27,10 @@ const LEAST_FILES: u64 = 1024;
 
 /// Runs an agent until it is told to stop.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let config = settle(options)?;
+    let mut config = settle(options)?;
+    if options.end_tasks {
+        leave_foreign_addresses(&mut config);
+    }
     logging::begin(&config);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -118,16 +121,25 @@ pub fn check(options: &Options) -> anyhow::Result<Checked> {
 fn foreign_addresses(config: &Config) -> Vec<String> {
     let wanted: BTreeSet<IpAddr> =
         config.http_bind.iter().copied().chain(build::rpc_address(config)).collect();
-    let is_foreign = |address: &IpAddr| {
-        UdpSocket::bind((*address, 0))
-            .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
-    };
     let told = |address| {
         format!(
             "this machine has no address {address} to listen on; change `bind_addr` or `addresses`"
         )
     };
-    wanted.into_iter().filter(is_foreign).map(told).collect()
+    wanted.into_iter().filter(|address| is_foreign(*address)).map(told).collect()
+}
+
+/// An agent that cannot start after a move must still be able to end its tasks.
+fn leave_foreign_addresses(config: &mut Config) {
+    config.http_bind.retain(|address| !is_foreign(*address));
+    if is_foreign(config.rpc_bind) {
+        config.rpc_bind = Ipv4Addr::LOCALHOST.into();
+    }
+}
+
+fn is_foreign(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0))
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
 /// What of the configuration does not fit this machine as it is now.

@@ -1,13 +1,16 @@
 //! ◇ Looks at the machine, and carries out the steps of [`super::plan`].
 
 use std::fs;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::plan::{BINARY, CONFIG, CONFIG_DIR, DATA, DROP_INS, Found, Goal, PACKAGED, Step, UNIT};
+use super::plan::{
+    BINARY, CONFIG, CONFIG_DIR, DATA, DROP_INS, Found, Goal, PACKAGED, PACKAGED_UNIT, Step, UNIT,
+};
 use crate::agent;
 use crate::sys::command::command;
 use crate::sys::fs::write_atomic;
@@ -28,12 +31,15 @@ pub fn look(goal: &Goal) -> anyhow::Result<Found> {
     }
     let installed = fs::read(BINARY).ok();
     let text_of = |path: &'static str| Some((path, fs::read_to_string(path).ok()?));
+    let config = fs::read_to_string(CONFIG).ok();
     Ok(Found {
         same_binary: installed.is_some() && installed == fs::read(&own).ok(),
         any_binary: installed.is_some(),
         unit: fs::read_to_string(UNIT).ok(),
         drop_ins: DROP_INS.iter().filter_map(|(path, _)| text_of(path)).collect(),
-        config: fs::read_to_string(CONFIG).ok(),
+        flaw: config.as_ref().and_then(|_| flaw()),
+        config,
+        is_packaged: Path::new(PACKAGED_UNIT).exists(),
         enabled: systemctl(&["is-enabled", "--quiet", "stead"]).is_ok(),
         active: systemctl(&["is-active", "--quiet", "stead"]).is_ok(),
         data: Path::new(DATA).exists(),
@@ -43,6 +49,14 @@ pub fn look(goal: &Goal) -> anyhow::Result<Found> {
             Goal::Installed(None) | Goal::Removed | Goal::Purged => true,
         },
     })
+}
+
+fn flaw() -> Option<String> {
+    let options = agent::Options { config: vec![CONFIG_DIR.into()], ..agent::Options::default() };
+    match agent::check(&options) {
+        Ok(checked) => checked.obstacles.into_iter().next(),
+        Err(error) => Some(format!("{error:#}")),
+    }
 }
 
 /// Does one thing.
@@ -62,7 +76,12 @@ pub fn carry_out(step: &Step) -> anyhow::Result<()> {
             let path = Path::new(path);
             let is_tree = path.is_dir() && !path.is_symlink();
             let deleted = if is_tree { tree::remove(path) } else { fs::remove_file(path) };
-            deleted.with_context(|| format!("delete {}", path.display()))
+            let is_empty = || fs::read_dir(path).is_ok_and(|mut left| left.next().is_none());
+            match deleted {
+                // A disk of its own is mounted there, and stays.
+                Err(error) if error.kind() == ErrorKind::ResourceBusy && is_empty() => Ok(()),
+                deleted => deleted.with_context(|| format!("delete {}", path.display())),
+            }
         }
     }
 }

@@ -9,6 +9,8 @@ use std::net::IpAddr;
 pub const BINARY: &str = "/usr/local/bin/stead";
 /// Where Debian's package has it.
 pub const PACKAGED: &str = "/usr/bin/stead";
+/// The service of that package.
+pub const PACKAGED_UNIT: &str = "/usr/lib/systemd/system/stead.service";
 /// The service.
 pub const UNIT: &str = "/etc/systemd/system/stead.service";
 /// The configuration's directory; every `.hcl` and `.json` in it counts.
@@ -116,6 +118,10 @@ pub struct Found {
     pub drop_ins: BTreeMap<&'static str, String>,
     /// The configuration's text.
     pub config: Option<String>,
+    /// Why an agent of this binary would not start with the configuration.
+    pub flaw: Option<String>,
+    /// Whether Debian's package is installed.
+    pub is_packaged: bool,
     /// Whether the agent starts with the machine.
     pub enabled: bool,
     /// Whether it runs.
@@ -164,6 +170,11 @@ impl fmt::Display for Step {
 
 /// The steps to what is wanted, none when it is so; or why there is no way.
 pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
+    // Where there are both, the service of `setup` hides the package's: that one may be removed.
+    if found.is_packaged && (matches!(goal, Goal::Installed(_)) || found.unit.is_none()) {
+        return Err("stead is installed as a package: upgrade or remove that with `apt` or `dpkg`"
+            .to_owned());
+    }
     let mut steps = Vec::new();
     let join = match goal {
         Goal::Installed(join) => join.as_ref(),
@@ -188,7 +199,12 @@ pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
         (None, None) => steps.push(Step::Write { path: CONFIG, text: config, mode: MODE }),
     }
     install(found, &mut steps);
-    Ok(steps)
+    match &found.flaw {
+        Some(flaw) if !steps.is_empty() => {
+            Err(format!("nothing was changed, since the agent would not start: {flaw}"))
+        }
+        Some(_) | None => Ok(steps),
+    }
 }
 
 /// Adds what is missing to the steps so far. An agent that runs starts again when anything is new; tasks go on.
@@ -217,7 +233,8 @@ fn install(found: &Found, steps: &mut Vec<Step>) {
 
 fn remove(found: &Found, purge: bool) -> Vec<Step> {
     let mut steps = Vec::new();
-    if found.active {
+    // One that fails again and again is not active, and yet comes back.
+    if found.active || found.unit.is_some() {
         steps.push(Step::Systemctl(&["stop", "stead"]));
     }
     if found.any_binary && found.data {
@@ -254,6 +271,8 @@ mod tests {
             drop_ins: DROP_INS.map(|(path, text)| (path, text.to_owned())).into(),
             unit: Some(UNIT_TEXT.to_owned()),
             config: Some(CONFIG_TEXT.to_owned()),
+            flaw: None,
+            is_packaged: false,
             enabled: true,
             active: true,
             data: true,
@@ -342,6 +361,26 @@ mod tests {
         let found = Found { same_binary: false, ..installed() };
         let restart = Step::Systemctl(&["restart", "stead"]);
         assert_eq!(alone(&found), [Step::Copy(BINARY), restart]);
+    }
+
+    #[test]
+    fn an_agent_that_runs_is_not_given_up_for_one_that_would_not() {
+        let found = Found { flaw: Some("a.hcl:1:9".to_owned()), ..installed() };
+        assert_eq!(alone(&found), []);
+        let found = Found { same_binary: false, ..found };
+        assert!(steps(&found, &Goal::Installed(None)).unwrap_err().contains("a.hcl:1:9"));
+        let stop = Step::Systemctl(&["stop", "stead"]);
+        assert_eq!(steps(&Found { active: false, ..found }, &Goal::Removed).unwrap()[0], stop);
+    }
+
+    #[test]
+    fn what_a_package_installed_is_left_to_it() {
+        let both = Found { is_packaged: true, ..installed() };
+        let package = Found { unit: None, any_binary: false, ..both.clone() };
+        for goal in [Goal::Installed(None), Goal::Removed, Goal::Purged] {
+            assert!(steps(&package, &goal).unwrap_err().contains("as a package"));
+        }
+        assert!(steps(&both, &Goal::Removed).unwrap().contains(&Step::Delete(UNIT)));
     }
 
     #[test]

@@ -168,11 +168,19 @@ until_ok "no cgroup of a task is left" sh -c '[ -z "$(find /sys/fs/cgroup -type 
 
 ok "another job" stead job run -detach /srv/jobs.hcl
 until_ok "it runs" pgrep -f '[s]leep 100000'
-ok "stead setup -remove" /srv/stead setup -remove -yes
+ok "the package is refused beside it" sh -c '! dpkg -i /srv/stead.deb 2>/run/refused && grep "setup -remove" /run/refused'
+echo 'bind_addr = "10.9.9.9"' >/etc/stead/zz-moved.hcl
+rm /etc/modules-load.d/stead.conf
+ok "setup leaves an agent alone that would not start again" sh -c '/srv/stead setup -yes 2>&1 | grep "no address 10.9.9.9" &&
+  systemctl is-active stead'
+ok "which it does not" sh -c '! systemctl restart stead'
+ok "stead setup -remove, all the same" /srv/stead setup -remove -yes
+rm /etc/stead/zz-moved.hcl
 ok "no task is left" sh -c '! pgrep -f "[s]leep 100000|[h]ttpd -f|[s]tead-shim"'
 ok "nor program and service" sh -c '[ ! -e /usr/local/bin/stead ] && ! find /etc/udev /etc/modules-load.d | grep stead && ! systemctl cat stead'
 ok "the package installs and starts it" dpkg -i /srv/stead.deb
 until_ok "the job of before runs again" pgrep -f '[s]leep 100000'
+ok "setup leaves it to the package" sh -c '/srv/stead setup -remove -yes 2>&1 | grep "as a package"'
 ok "the package is purged" dpkg --purge stead
 ok "no task is left" sh -c '! pgrep -f "[s]leep 100000|[h]ttpd -f|[s]tead-shim"'
 ok "nor data" sh -c '[ ! -e /var/lib/stead ] && ! grep stead /proc/mounts'
@@ -195,12 +203,15 @@ other() { STEAD_ADDR=unix:///srv/other/api.sock ip netns exec other /srv/stead "
 other agent -config /srv/other.hcl >/srv/other.log 2>&1 &
 until_ok "a server runs elsewhere" other status
 token=$(other operator join-token -client)
+# With a disk of its own.
+mkdir /var/lib/stead
+mount -t tmpfs data /var/lib/stead
 ok "one command installs stead and joins it" /srv/stead setup -yes -join 10.99.0.1 -token "$token"
 has_another() { other node status | grep ready; }
 until_ok "the server has another node" has_another
 ok "the token is not kept" test ! -e /var/lib/stead/join-token
 ok "it goes again" /srv/stead setup -remove -purge -yes
-ok "and leaves nothing" sh -c '[ ! -e /var/lib/stead ] && [ ! -e /etc/stead ] && ! systemctl cat stead'
+ok "and leaves nothing" sh -c '[ -z "$(ls -A /var/lib/stead)" ] && [ ! -e /etc/stead ] && ! systemctl cat stead'
 if [ $failed = 0 ]; then say passed; else
   journalctl -u stead --no-pager | tail -n 60
   say "not passed"

@@ -36,7 +36,8 @@ fn an_agent_ends_the_tasks_of_its_node_when_asked_and_the_next_one_runs_the_jobs
     assert!(runs(&seconds), "tasks go on without an agent");
 
     let config = agent.dir().join("agent.hcl");
-    agent.ok(&["agent", "-config", &config.to_string_lossy(), "-end-tasks"]);
+    // Also at an address that the machine has lost.
+    agent.ok(&["agent", "-config", &config.to_string_lossy(), "-bind", "192.0.2.9", "-end-tasks"]);
     assert!(!runs(&seconds));
 
     agent.launch();
