@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use stead::network::{Network, NetworkConfig, NetworkPlan};
-use stead::sys::tasks::Stop;
 
 use super::world::{CLIENT, HOST, Namespace, World, bridge, inside, within};
 
@@ -29,7 +28,7 @@ async fn until_seen(from: &Namespace, as_whom: &str) {
 }
 
 async fn open(world: &World, plans: Vec<NetworkPlan>, dns_port: Option<u16>) -> Network {
-    Network::open(config(world, dns_port), plans, &Stop::new()).await.unwrap().0
+    world.open(config(world, dns_port), plans).await.0
 }
 
 #[test]

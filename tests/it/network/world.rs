@@ -224,11 +224,25 @@ impl World {
         F: Future<Output = ()>,
     {
         self.with_runtime(|world| async move {
-            let stop = Stop::new();
-            let (network, restored) = Network::open(world.config(), plans, &stop).await.unwrap();
+            let (network, restored) = world.open(world.config(), plans).await;
             test(world, network.clone(), restored).await;
             network.close().await;
         });
+    }
+
+    /// Opens the room when its bridge is nobody's: a process that another test is just starting has a copy of the last claim.
+    pub(super) async fn open(
+        &self,
+        config: NetworkConfig,
+        plans: Vec<NetworkPlan>,
+    ) -> (Network, Restored) {
+        let host = self.host.clone();
+        within(Duration::from_secs(10), "the bridge is free", move || {
+            let sockets = host.run(|| std::fs::read("/proc/thread-self/net/unix").unwrap());
+            !String::from_utf8_lossy(&sockets).contains("@stead-network:")
+        })
+        .await;
+        Network::open(config, plans, &Stop::new()).await.unwrap()
     }
 
     /// Runs `test` in the host.
