@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::model::Timestamp;
-use crate::raft::{Leadership, MemberChange, MemberStatus, Role};
+use crate::raft::{Leadership, MemberChange, MemberStatus, Progress, Role};
 use crate::server::{Server, ServerError};
 
 /// How long another server may take to lead.
@@ -105,11 +105,8 @@ impl Server {
     /// effect where this one does not lead, or no other can that `may_lead`, by its id.
     pub async fn retire(&self, may_lead: impl Fn(u64) -> bool) {
         let reached = self.raft().progress();
-        let furthest = |member: &MemberStatus| {
-            let progress = reached.get(&member.id)?;
-            progress.silence.filter(|silence| *silence < HEARD)?;
-            progress.index
-        };
+        let furthest =
+            |member: &MemberStatus| reached.get(&member.id).filter(|p| is_heard(p))?.index;
         let others = self.raft().members().into_iter();
         let others = others.filter(|member| {
             member.role == Role::Voter && !member.is_leader && may_lead(member.id)
@@ -132,8 +129,7 @@ impl Server {
             return Err(ServerError::Conflict(text));
         }
         // Who leads steps down at once, whether or not the other is there to take over.
-        let silence = self.raft().progress().get(&server.id).and_then(|progress| progress.silence);
-        if self.is_leading() && silence.is_none_or(|silence| silence >= HEARD) {
+        if self.is_leading() && !self.raft().progress().get(&server.id).is_some_and(is_heard) {
             let text = format!(
                 "server `{}` does not answer, so it cannot lead; `stead operator autopilot health` shows who does",
                 server.member.name
@@ -152,4 +148,9 @@ impl Server {
         let text = format!("server `{}` did not take over in time", server.member.name);
         Err(ServerError::Conflict(text))
     }
+}
+
+/// Whether a server may be asked to lead.
+fn is_heard(progress: &Progress) -> bool {
+    progress.silence.is_some_and(|silence| silence < HEARD)
 }
