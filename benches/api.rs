@@ -16,24 +16,23 @@
 
 #[path = "common/agent.rs"]
 mod agent;
+#[path = "common/http_client.rs"]
+mod http_client;
 #[path = "common/table.rs"]
 mod table;
 #[path = "common/times.rs"]
 mod times;
-#[path = "common/wire.rs"]
-mod wire;
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde_json::json;
-use stead::sys::clock::monotonic;
-
 use agent::{Agent, eventually, rest};
+use http_client::Wire;
+use serde_json::json;
+use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
-use wire::Wire;
 
 /// How long one run takes.
 const LIMIT: Duration = Duration::from_secs(2);

@@ -21,9 +21,8 @@ mod times;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use stead::sys::clock::monotonic;
-
 use servers::{Kind, Servers, eventually, rest};
+use stead_sys::clock::monotonic;
 use table::{head, judge, row, show};
 use times::{millis, quantile, ratio};
 

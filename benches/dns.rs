@@ -11,21 +11,20 @@
 
 #[path = "common/agent.rs"]
 mod agent;
+#[path = "common/http_client.rs"]
+mod http_client;
 #[path = "common/table.rs"]
 mod table;
 #[path = "common/times.rs"]
 mod times;
-#[path = "common/wire.rs"]
-mod wire;
 
 use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::json;
-use stead::sys::clock::monotonic;
-
 use agent::{Agent, rest};
+use serde_json::json;
+use stead_sys::clock::monotonic;
 use table::{head, judge, load, row, show};
 use times::{millis, quantile, ratio};
 

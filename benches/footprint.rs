@@ -13,6 +13,8 @@
 
 #[path = "common/agent.rs"]
 mod agent;
+#[path = "common/http_client.rs"]
+mod http_client;
 #[path = "common/image.rs"]
 mod image;
 #[path = "common/jobs.rs"]
@@ -23,8 +25,6 @@ mod peers;
 mod proc;
 #[path = "common/table.rs"]
 mod table;
-#[path = "common/wire.rs"]
-mod wire;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

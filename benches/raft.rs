@@ -24,13 +24,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
-use stead::raft::{
+use stead_raft::{
     Bootstrap, Leadership, Member, RaftConfig, RaftHandle, Retention, Storage, Timing, Unconnected,
     open,
 };
-use stead::state::{Intent, RowTable};
-use stead::sys::clock::monotonic;
-
+use stead_state::{Intent, RowTable};
+use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
 
@@ -78,7 +77,7 @@ fn main() {
     let rounds = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(5);
     let dir = tempfile::tempdir_in(parent).unwrap();
     let limit = Duration::from_millis(500);
-    let runtime = stead::sys::tasks::runtime().unwrap();
+    let runtime = stead_sys::tasks::runtime().unwrap();
     let (server, opened) = runtime.block_on(start(dir.path()));
     let names = [
         ("4 KiB write and fdatasync", None),

@@ -13,6 +13,8 @@
 #[path = "common/agent.rs"]
 #[expect(dead_code, reason = "other benchmarks start the binary itself")]
 mod agent;
+#[path = "common/http_client.rs"]
+mod http_client;
 #[path = "common/image.rs"]
 mod image;
 #[path = "common/jobs.rs"]
@@ -23,26 +25,23 @@ mod table;
 #[path = "common/times.rs"]
 #[expect(dead_code, reason = "the peer is measured in the virtual machine")]
 mod times;
-#[path = "common/wire.rs"]
-mod wire;
 
 use std::fs::Permissions;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use agent::{Agent, eventually, launch, rest};
+use http_client::Wire;
 use jiff::Timestamp;
+use jobs::{Work, job, submit, wait_until};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use stead::sys::command::command;
-
-use agent::{Agent, eventually, launch, rest};
-use jobs::{Work, job, submit, wait_until};
+use stead_sys::command::command;
 use table::{judge, row, show};
 use times::quantile;
-use wire::Wire;
 
 /// Runs the `stead` beside it as the first process of a boot. SIGUSR1 cuts the power.
 const BOOT: &str = r#"#!/bin/sh

@@ -12,6 +12,8 @@
 
 #[path = "common/agent.rs"]
 mod agent;
+#[path = "common/http_client.rs"]
+mod http_client;
 #[path = "common/image.rs"]
 mod image;
 #[path = "common/jobs.rs"]
@@ -20,21 +22,18 @@ mod jobs;
 mod table;
 #[path = "common/times.rs"]
 mod times;
-#[path = "common/wire.rs"]
-mod wire;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use jiff::Timestamp;
-use serde_json::Value;
-use stead::sys::clock::monotonic;
-
 use agent::{Agent, launch, rest};
+use http_client::Wire;
+use jiff::Timestamp;
 use jobs::{Work, job, submit, wait_until};
+use serde_json::Value;
+use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
-use wire::Wire;
 
 /// Nomad 2.0.6 with 100 tasks on such a machine, in milliseconds.
 const NOMAD: [f64; 2] = [1580.0, 1750.0];

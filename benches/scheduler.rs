@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
-use stead::model::node::DriverInfo;
-use stead::model::resources::AllocatedTaskResources;
-use stead::model::usage::NodeUse;
-use stead::model::{
+use stead_model::node::DriverInfo;
+use stead_model::resources::AllocatedTaskResources;
+use stead_model::usage::NodeUse;
+use stead_model::{
     AllocId, Allocation, Constraint, Evaluation, Job, JobKey, NetworkResource, Node, NodeId,
     NodeStatus, Port, Spread, Task, TaskGroup, Timestamp,
 };
-use stead::scheduler::{Config, Input, Lookup, NodeSet, schedule};
+use stead_scheduler::{Config, Input, Lookup, NodeSet, schedule};
 use table::{head, judge, row, show};
 
 /// Placements a second without spread.
@@ -81,7 +81,7 @@ fn world(nodes: usize) -> World {
         node.node_resources.disk.disk_mb = 1_000_000_000;
         let driver = DriverInfo { detected: true, healthy: true, ..DriverInfo::default() };
         node.drivers.insert("container".into(), driver);
-        node.computed_class = stead::scheduler::feasible::computed_class(&node);
+        node.computed_class = stead_scheduler::feasible::computed_class(&node);
         world.nodes.insert(node.id.clone(), Arc::new(node));
     }
     world

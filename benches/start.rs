@@ -13,6 +13,8 @@
 
 #[path = "common/agent.rs"]
 mod agent;
+#[path = "common/http_client.rs"]
+mod http_client;
 #[path = "common/image.rs"]
 mod image;
 #[path = "common/jobs.rs"]
@@ -25,23 +27,20 @@ mod proc;
 mod table;
 #[path = "common/times.rs"]
 mod times;
-#[path = "common/wire.rs"]
-mod wire;
 
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::json;
-use stead::sys::clock::monotonic;
-
 use agent::{Agent, rest};
+use http_client::Wire;
 use jobs::{Work, job, submit, wait_until};
 use peers::{Kind, Peer};
+use serde_json::json;
+use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
-use wire::Wire;
 
 /// How many start together.
 const CROWD: usize = 20;

@@ -13,28 +13,27 @@
 
 #[path = "common/agent.rs"]
 mod agent;
+#[expect(dead_code, reason = "other benchmarks wait for an index")]
+#[path = "common/http_client.rs"]
+mod http_client;
 #[path = "common/table.rs"]
 mod table;
 #[expect(dead_code, reason = "other benchmarks compare")]
 #[path = "common/times.rs"]
 mod times;
-#[expect(dead_code, reason = "other benchmarks wait for an index")]
-#[path = "common/wire.rs"]
-mod wire;
 
 use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nix::sys::signal::{SigSet, Signal};
-use serde_json::{Value, json};
-use stead::sys::clock::monotonic;
-
 use agent::wait::PATIENCE;
 use agent::{Agent, rest};
+use http_client::Wire;
+use nix::sys::signal::{SigSet, Signal};
+use serde_json::{Value, json};
+use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile};
-use wire::Wire;
 
 /// Nomad 2.0.6, a template over a service, on a machine like this one: its `wait` is 5 s.
 const NOMAD: f64 = 5030.0;

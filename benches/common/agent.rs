@@ -12,12 +12,11 @@ use std::path::Path;
 use std::process::Child;
 
 use serde_json::Value;
-use stead::sys::command::command;
+use stead_sys::command::command;
 use tempfile::TempDir;
-
-use crate::wire::Wire;
-
 pub(crate) use wait::{eventually, rest};
+
+use crate::http_client::Wire;
 
 /// An agent with its data in a directory that goes with it.
 pub(crate) struct Agent {

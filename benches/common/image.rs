@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use stead::sys::command::command;
+use stead_sys::command::command;
 
 const MAIN: &str = r#"["/bin/busybox","sh","-c","trap 'exit 0' TERM INT; /bin/busybox httpd -f -p 80 -h /srv & wait $!"]"#;
 

@@ -3,10 +3,10 @@
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
-use stead::sys::clock::monotonic;
+use stead_sys::clock::monotonic;
 
 use crate::agent::wait::PATIENCE;
-use crate::wire::Wire;
+use crate::http_client::Wire;
 
 /// What one task of a job is.
 #[derive(Clone, Copy)]

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use stead::sys::command::command;
+use stead_sys::command::command;
 
 use crate::agent::eventually;
 use crate::image::{Image, NAME};

@@ -14,8 +14,7 @@ use hyper::Request;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
-use stead::sys::command::command;
-
+use stead_sys::command::command;
 pub(crate) use wait::{eventually, rest};
 
 const PAYLOAD: usize = 256;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use stead::sys::clock::monotonic;
+use stead_sys::clock::monotonic;
 
 /// How long anything may take before a benchmark gives up.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(2);

@@ -7,34 +7,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use stead_client::{Parts, Prepared, Running};
+use stead_driver::Drivers;
+use stead_http::{Context, Local, Router};
+use stead_image::{Store, StoreConfig};
+use stead_network::port_owner;
+use stead_network::types::Protocol;
+use stead_raft::{Bootstrap, RaftConfig, RaftHandle, Storage};
+use stead_server::secrets::{KeyEncryptionKey, Keyring};
+use stead_server::{Server, ServerConfig};
+use stead_sys::clock;
+use stead_sys::error::Kind;
+use stead_sys::fs::{hold, listen_in};
+use stead_sys::tasks::{Stop, Tasks, blocking};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
+use super::admin_socket::{LOCK, SOCKET};
+use super::cluster::{self, Wire};
 use super::config::{Config, ServerRole, TlsFiles};
-use super::facts::AgentFacts;
 use super::https::{HttpsFiles, Secured};
-use super::local::OwnNode;
-use super::root::{LOCK, SOCKET};
-use super::rpc::authority::{Authority, named_by, names_another};
-use super::rpc::joining;
-use super::rpc::renewed::Renewed;
-use super::rpc::renewing;
-use super::rpc::tls::Tls;
-use super::wire::{self, Wire};
-use crate::client::{self, Parts, Prepared, Running};
-use crate::driver::Drivers;
-use crate::http::{self, Context, Local, Router};
-use crate::image::{Store, StoreConfig};
-use crate::network::holder;
-use crate::network::request::Protocol;
-use crate::raft::{self, Bootstrap, RaftConfig, RaftHandle, Storage};
-use crate::secrets::{KeyEncryptionKey, Keyring};
-use crate::server::{Server, ServerConfig};
-use crate::sys::clock;
-use crate::sys::fs::{hold, listen_in};
-use crate::sys::report::Kind;
-use crate::sys::tasks::{Stop, Tasks, blocking};
+use super::node_api::OwnNode;
+use super::self_info::AgentFacts;
+use crate::cluster::pki::ca::{Authority, named_by, names_another};
+use crate::cluster::pki::reload::Renewed;
+use crate::cluster::pki::tls::Tls;
+use crate::cluster::pki::{enroll, renew};
 
 /// How long the server may take to lead its own cluster.
 const LEAD: Duration = Duration::from_secs(10);
@@ -47,7 +46,7 @@ pub struct Built {
     /// Where its API is.
     pub http_address: String,
     listener: Stop,
-    pub(super) tasks: Tasks,
+    pub(crate) tasks: Tasks,
     server: Option<Server>,
     client: Option<Running>,
     fate: Fate,
@@ -110,7 +109,7 @@ impl Built {
 }
 
 /// Where it listens for other agents, if it does.
-pub(super) fn rpc_address(config: &Config) -> Option<IpAddr> {
+pub(crate) fn rpc_address(config: &Config) -> Option<IpAddr> {
     (config.server.is_some() && config.tls.is_some()).then_some(config.rpc_bind)
 }
 
@@ -121,7 +120,7 @@ pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
     let listeners = listen(&config.http_bind, config.http_port).await?;
     let rpc_listeners = listen(rpc_address(&config).as_slice(), config.rpc_port).await?;
     let claim = claim(&config)?;
-    wire::rejoin(&mut config);
+    cluster::rejoin(&mut config);
     if let Some(files) = config.tls.as_ref().filter(|files| files.is_own) {
         certify(&config, files, &tasks).await?;
     }
@@ -141,7 +140,7 @@ pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
     let founding =
         wire.as_ref().zip(server.as_ref()).map(|(wire, server)| wire.founding(&config, server));
     let founding = founding.transpose()?;
-    let routes = http::router(Context {
+    let routes = stead_http::router(Context {
         server: server.clone(),
         watch: server.as_ref().map(|server| server.watch().clone()),
         local: node.clone().map(|node| own_node(node, &config, &tasks)),
@@ -161,12 +160,12 @@ pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
         tracing::warn!("this server does not lead its cluster yet");
     }
     if let Some(sockets) = client.as_mut().and_then(Running::task_sockets) {
-        tasks.spawn("task api", http::serve_tasks(routes.clone(), sockets, tasks.clone()));
+        tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
     let listener = serve(&routes, (listeners, https), &tasks, stop);
     let socket = own_socket(&config.data_dir)
         .with_context(|| format!("listen on {}", config.data_dir.join(SOCKET).display()))?;
-    let serving = http::serve_root(routes, socket, server.clone(), listener.clone());
+    let serving = stead_http::serve_root(routes, socket, server.clone(), listener.clone());
     tasks.spawn("http of root", serving);
     Ok(Built {
         http_address: config.http_url(),
@@ -181,7 +180,7 @@ pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
 }
 
 /// Whether the certificates can be used that the configuration names. Those that stead makes may not be there yet.
-pub(super) fn check_certificates(config: &Config) -> anyhow::Result<()> {
+pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
     config.https.as_ref().map(HttpsFiles::acceptor).transpose()?;
     if let Some(files) = config.tls.as_ref().filter(|files| !files.is_own) {
         Tls::load(files, &config.region, config.server.is_some())?;
@@ -190,13 +189,13 @@ pub(super) fn check_certificates(config: &Config) -> anyhow::Result<()> {
 }
 
 /// What there is to say of certificates that others made, and that end soon or have ended. Those that stead makes it renews itself.
-pub(super) fn ending_certificates(config: &Config) -> Vec<String> {
+pub(crate) fn ending_certificates(config: &Config) -> Vec<String> {
     const SOON: Duration = Duration::from_hours(14 * 24);
     let https = config.https.as_ref().map(|files| &files.cert);
     let rpc = config.tls.as_ref().filter(|files| !files.is_own).map(|files| &files.cert);
     let ending = |cert: &PathBuf| {
         // One that cannot be read has an error of its own.
-        let left = renewing::time_left(cert)?;
+        let left = renew::time_left(cert)?;
         let when = match left.as_secs() / (24 * 60 * 60) {
             _ if left >= SOON => return None,
             _ if left.is_zero() => "has ended: nobody believes it any more".to_owned(),
@@ -222,7 +221,7 @@ fn claim(config: &Config) -> anyhow::Result<File> {
     })
 }
 
-fn own_node(node: client::Local, config: &Config, tasks: &Tasks) -> Arc<dyn Local> {
+fn own_node(node: stead_client::Local, config: &Config, tasks: &Tasks) -> Arc<dyn Local> {
     let allows_exec = config.client.as_ref().is_none_or(|role| role.node.allows_exec);
     Arc::new(OwnNode::new(node, tasks.clone(), allows_exec))
 }
@@ -239,7 +238,7 @@ pub fn is_join_token(text: &str) -> bool {
 /// Whether the agent with its data in `data_dir` has a good certificate of the cluster that made `token`.
 pub fn is_member(data_dir: &Path, token: &str) -> bool {
     let files = TlsFiles::own(&data_dir.join("tls"));
-    !renewing::valid_for(&files.cert).is_zero() && !names_another(token, &files)
+    !renew::valid_for(&files.cert).is_zero() && !names_another(token, &files)
 }
 
 /// Gets the agent its first certificate, or another when that has run out or a node joins another cluster: from a server that is
@@ -255,7 +254,7 @@ async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Re
     let moves = !has_state && token.as_ref().is_some_and(|token| names_another(token, files));
     // That of a node is none for a server, which the node may have become.
     let fits = is_there && Tls::load(files, &config.region, server.is_some()).is_ok();
-    if fits && !moves && !renewing::valid_for(&files.cert).is_zero() {
+    if fits && !moves && !renew::valid_for(&files.cert).is_zero() {
         if token.is_some_and(|token| names_another(&token, files)) {
             tracing::warn!(
                 "this server belongs to a cluster already, so it does not join the one of its join token: for that, stop it and delete \
@@ -286,7 +285,7 @@ async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Re
         let mut failure = anyhow::anyhow!("join: say where, as in `-join 10.0.0.1`");
         let mut may_come = false;
         for address in &servers {
-            match joining::join(files, (address, &token), role, tasks).await {
+            match enroll::join(files, (address, &token), role, tasks).await {
                 Ok(()) => {
                     // It is good for nothing more, here.
                     drop(std::fs::remove_file(&left));
@@ -332,14 +331,14 @@ async fn start_client(
     preparing: Preparing,
     (server, wire): (Option<&Server>, Option<&Wire>),
     stop: &Stop,
-) -> anyhow::Result<(Option<client::Local>, Option<Running>)> {
-    let upstream = wire::upstream(server, wire)?;
+) -> anyhow::Result<(Option<stead_client::Local>, Option<Running>)> {
+    let upstream = cluster::upstream(server, wire)?;
     let prepared = preparing.await.context("look at this machine")??;
     if let Some(server) = server.filter(|server| is_alone(server)) {
         // What runs is much to take over, and everybody waits for a leader.
         server.wait_until_leading(FIRST).await;
     }
-    let (node, running) = Box::pin(client::Local::start(prepared, upstream, stop)).await?;
+    let (node, running) = Box::pin(stead_client::Local::start(prepared, upstream, stop)).await?;
     Ok((Some(node), Some(running)))
 }
 
@@ -353,10 +352,10 @@ fn serve(
     for listener in listeners {
         let (routes, stop) = (routes.clone(), listening.clone());
         match &tls {
-            None => tasks.spawn("http", http::serve(listener, routes, stop)),
+            None => tasks.spawn("http", stead_http::serve(listener, routes, stop)),
             Some(tls) => {
                 let secured = Secured(listener, Arc::clone(tls));
-                tasks.spawn("https", http::serve(secured, routes, stop));
+                tasks.spawn("https", stead_http::serve(secured, routes, stop));
             }
         }
     }
@@ -385,7 +384,7 @@ async fn listen(ips: &[IpAddr], port: u16) -> anyhow::Result<Vec<TcpListener>> {
         let listener = match TcpListener::bind(address).await {
             Ok(listener) => listener,
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-                let who = holder::find(Protocol::Tcp, *ip, port);
+                let who = port_owner::find(Protocol::Tcp, *ip, port);
                 bail!("listen on {address}: the port is taken by {who}");
             }
             Err(error) => return Err(error).with_context(|| format!("listen on {address}")),
@@ -439,8 +438,8 @@ async fn open_raft(
     let bootstrap = if role.bootstrap_expect == 1 { Bootstrap::Alone } else { Bootstrap::Wait };
     let alone = RaftConfig::in_memory();
     let transport = wire.map_or(alone.transport, Wire::transport);
-    let member = wire::member(config);
-    Ok(raft::open(RaftConfig { storage, member, bootstrap, transport, ..alone }).await?)
+    let member = cluster::member(config);
+    Ok(stead_raft::open(RaftConfig { storage, member, bootstrap, transport, ..alone }).await?)
 }
 
 fn server_config(

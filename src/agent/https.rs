@@ -10,14 +10,14 @@ use ::http::Extensions;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
+use stead_http::Listener;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-use super::rpc::renewed::Renewed;
-use super::rpc::tls::{TlsError, authorities, certified_key};
-use crate::http::Listener;
+use crate::cluster::pki::reload::Renewed;
+use crate::cluster::pki::tls::{TlsError, authorities, certified_key};
 
 /// Files in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct HttpsFiles {
 
 impl HttpsFiles {
     /// Reads them, now and whenever they have changed.
-    pub(super) fn acceptor(&self) -> Result<Arc<Renewed<TlsAcceptor>>, TlsError> {
+    pub(crate) fn acceptor(&self) -> Result<Arc<Renewed<TlsAcceptor>>, TlsError> {
         let files = self.clone();
         let paths = [&self.cert, &self.key].into_iter().chain(&self.clients);
         Renewed::open(paths, move || files.read()).map(Arc::new)
@@ -63,7 +63,7 @@ impl HttpsFiles {
 }
 
 /// A listener whose connections are secured.
-pub(super) struct Secured(pub(super) TcpListener, pub(super) Arc<Renewed<TlsAcceptor>>);
+pub(crate) struct Secured(pub(crate) TcpListener, pub(crate) Arc<Renewed<TlsAcceptor>>);
 
 impl Listener for Secured {
     type Stream = Connection;
@@ -83,7 +83,7 @@ impl Listener for Secured {
 }
 
 /// A connection that is secured by whoever first reads or writes on it.
-pub(super) enum Connection {
+pub(crate) enum Connection {
     Shaking(Box<Accept<TcpStream>>),
     Open(Box<TlsStream<TcpStream>>),
 }

@@ -6,23 +6,21 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
-use tokio::sync::Notify;
-
-use crate::client::Local as Node;
-use crate::client::local::ImageUser as User;
-use crate::http::local::{LocalError, LocalResult};
-use crate::http::local_images::{
+use futures::{FutureExt as _, StreamExt as _};
+use stead_client::Local as Node;
+use stead_client::endpoint::ImageUser as User;
+use stead_http::image_api::{
     Archive, ImageEvent, ImageEvents, ImageInfo, ImageUser, Images, LayerProgress, LayerStage,
     PullRequest, RemovedImages,
 };
-use crate::image::{
+use stead_http::node_api::{LocalResult, NodeApiError};
+use stead_image::{
     Auth, Digest, Event, Image, ImageError, Platform, Progress, PullPolicy, Reference, Removed,
     Request, Store, Summary,
 };
-use crate::sys::report::{self, Kind};
+use stead_sys::error::{self, Kind};
+use tokio::sync::Notify;
 
 /// Between two looks at how far layers are: often enough for a bar to run, seldom enough to cost nothing.
 const PACE: Duration = Duration::from_millis(100);
@@ -31,17 +29,17 @@ const MIN_ID: usize = 6;
 
 /// The images of this agent's own client.
 #[derive(Debug, Clone)]
-pub(super) struct OwnImages {
-    pub(super) node: Node,
-    pub(super) store: Store,
+pub(crate) struct OwnImages {
+    pub(crate) node: Node,
+    pub(crate) store: Store,
 }
 
-fn failed(error: &ImageError) -> LocalError {
-    LocalError { kind: error.kind(), text: report::chain(error) }
+fn failed(error: &ImageError) -> NodeApiError {
+    NodeApiError { kind: error.kind(), text: error::chain(error) }
 }
 
-fn invalid(error: &(dyn std::error::Error + 'static)) -> LocalError {
-    LocalError { kind: Kind::Invalid, text: report::chain(error) }
+fn invalid(error: &(dyn std::error::Error + 'static)) -> NodeApiError {
+    NodeApiError { kind: Kind::Invalid, text: error::chain(error) }
 }
 
 fn platform(text: &str) -> LocalResult<Option<Platform>> {
@@ -104,17 +102,17 @@ impl OwnImages {
             (Some(one), None) => Ok(Request::new(Reference::Id(one.id))),
             (Some(_), Some(_)) => {
                 let text = format!("several images have an id that begins with `{beginning}`");
-                Err(LocalError { kind: Kind::Conflict, text })
+                Err(NodeApiError { kind: Kind::Conflict, text })
             }
             (None, _) => {
                 let text = format!("image `{text}` is not in the store");
-                Err(LocalError { kind: Kind::NotFound, text })
+                Err(NodeApiError { kind: Kind::NotFound, text })
             }
         }
     }
 
     /// Why an image cannot be removed: who uses it.
-    fn in_use(&self, request: &Request) -> LocalError {
+    fn in_use(&self, request: &Request) -> NodeApiError {
         let image = self.store.find(request);
         let mut text = format!("image `{}` is in use by ", request.reference);
         let users = self.node.image_users();
@@ -122,7 +120,7 @@ impl OwnImages {
             users.iter().filter(|user| Some(user.image) == image.as_ref().map(|i| i.id));
         let Some(first) = users.next() else {
             text.push_str("a pull or a task that is just being started: try again");
-            return LocalError { kind: Kind::Conflict, text };
+            return NodeApiError { kind: Kind::Conflict, text };
         };
         // Writing to a String cannot fail.
         write!(
@@ -137,7 +135,7 @@ impl OwnImages {
             0 => {}
             more => write!(text, " and {more} more").unwrap_or_default(),
         }
-        LocalError { kind: Kind::Conflict, text }
+        NodeApiError { kind: Kind::Conflict, text }
     }
 
     /// Does `work` and tells of it. Up to the first thing to tell what goes wrong is no event but an error.
@@ -302,7 +300,7 @@ impl Images for OwnImages {
             let (path, name) = (Path::new(path).to_owned(), named(name)?);
             if !path.is_absolute() {
                 let text = format!("path `{}` must be absolute", path.display());
-                return Err(LocalError { kind: Kind::Invalid, text });
+                return Err(NodeApiError { kind: Kind::Invalid, text });
             }
             self.events(|store, progress| async move {
                 store.load(&path, name.as_ref(), &progress).await
@@ -321,7 +319,7 @@ impl Images for OwnImages {
             let name = named(name)?;
             let mut upload = self.store.upload().map_err(|error| failed(&error))?;
             while let Some(piece) = archive.next().await {
-                let piece = piece.map_err(|error| LocalError {
+                let piece = piece.map_err(|error| NodeApiError {
                     kind: Kind::Invalid,
                     text: format!("the archive did not come whole: {error}"),
                 })?;

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::broadcast::{self};
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
@@ -21,7 +22,7 @@ static LINES: LazyLock<broadcast::Sender<(Level, Bytes)>> =
     LazyLock::new(|| broadcast::channel(WAITING).0);
 
 /// Begins logging. `STEAD_LOG` says more than a level when it is set (`stead::client=debug`).
-pub(super) fn begin(config: &Config) {
+pub(crate) fn begin(config: &Config) {
     // Of a server that is away it would say so several times a second.
     let level = format!("stead={},openraft=error,warn", config.log_level);
     let filter = std::env::var("STEAD_LOG").ok().and_then(|text| EnvFilter::try_new(text).ok());
@@ -42,7 +43,7 @@ pub(super) fn begin(config: &Config) {
 }
 
 /// What is logged from now on, down to `least`, as far as the agent logs it at all.
-pub(super) fn follow(least: Level) -> BoxStream<'static, Bytes> {
+pub(crate) fn follow(least: Level) -> BoxStream<'static, Bytes> {
     let lines = futures::stream::unfold(LINES.subscribe(), move |mut lines| async move {
         loop {
             match lines.recv().await {

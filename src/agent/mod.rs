@@ -12,24 +12,22 @@
 //!   other, and [`wire`] what this one needs of that. [`facts`] is what the API tells of
 //!   the agent itself, [`root`] where whoever is root here finds it.
 
+mod admin_socket;
 pub mod build;
+mod cluster;
 pub mod config;
-mod facts;
+mod dev_cleanup;
 mod https;
 mod images;
-mod learn;
-mod leftover;
-mod local;
 mod logging;
-pub mod login;
+mod node_api;
 mod notify;
-mod root;
-mod rpc;
+pub mod registry_auth;
 pub mod run;
+pub(crate) mod self_info;
 mod upstream;
-mod wire;
 
+pub use admin_socket::{root_address, usual_port_address};
 pub use build::{is_join_token, is_member};
 pub use config::Options;
-pub use root::{root_address, usual_port_address};
 pub use run::{Checked, check, run};

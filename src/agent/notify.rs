@@ -3,11 +3,11 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use crate::sys::command::command;
-use crate::sys::tasks::Tasks;
+use stead_sys::command::command;
+use stead_sys::tasks::Tasks;
 
 /// Sends `state`, such as `READY=1`.
-pub(super) fn tell(state: &str) {
+pub(crate) fn tell(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let sent = UnixDatagram::unbound().and_then(|socket| socket.send_to(state.as_bytes(), &path));
     if let Err(error) = sent {
@@ -17,7 +17,7 @@ pub(super) fn tell(state: &str) {
 
 /// Whether systemd takes the whole machine down. Tasks are in no unit of its: it would end them last, after their network, and
 /// wait in vain for those that it must not end.
-pub(super) async fn machine_stops() -> bool {
+pub(crate) async fn machine_stops() -> bool {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return false;
     }
@@ -29,7 +29,7 @@ pub(super) async fn machine_stops() -> bool {
 
 /// Tells systemd that the agent lives, twice in each interval that it asks for (`sd_watchdog_enabled(3)`). It is restarted when
 /// that stops, which is when its threads do nothing any more.
-pub(super) fn watch(tasks: &Tasks) {
+pub(crate) fn watch(tasks: &Tasks) {
     let asked = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let Some(interval) = asked("WATCHDOG_USEC").filter(|interval| *interval > 0) else { return };
     if asked("WATCHDOG_PID").is_some_and(|pid| pid != u64::from(std::process::id())) {

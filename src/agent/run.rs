@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use stead_client::fingerprint;
+use stead_driver::become_subreaper;
+use stead_sys::tasks::{self, Stop};
+use stead_sys::{open_files, remove_tree};
+use stead_template::InterfaceAddress;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::build::{self, Fate};
+use super::cluster::SERVERS;
 use super::config::{self, Config, Machine, Options};
-use super::wire::SERVERS;
-use super::{leftover, logging, notify};
-use crate::client::fingerprint;
-use crate::driver::become_subreaper;
-use crate::sys::tasks::{self, Stop};
-use crate::sys::{open_files, tree};
-use crate::template::InterfaceAddress;
+use super::{dev_cleanup, logging, notify};
 
 /// How long each part has to end.
 const GRACE: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     tasks::shut_down(runtime, GRACE);
     // Why the agent ended comes first; one that refused to start has made nothing.
     result.and(ephemeral.map_or(Ok(()), |dir| {
-        tree::remove(&dir).with_context(|| format!("remove {}", dir.display()))
+        remove_tree::remove(&dir).with_context(|| format!("remove {}", dir.display()))
     }))
 }
 
@@ -72,7 +72,7 @@ enum Left {
 
 /// Ends what agents that keep nothing left beside `own` when they were killed.
 fn end_left(own: &Path, options: &Options, runtime: &Runtime) -> Left {
-    for dir in leftover::beside(own) {
+    for dir in dev_cleanup::beside(own) {
         tracing::info!(dir = %dir.display(), "an agent that keeps nothing was killed; what it ran ends now");
         let left = Options { data_dir: Some(dir.clone()), ..options.clone() };
         let ended = settle(&left).and_then(|config| {
@@ -80,7 +80,7 @@ fn end_left(own: &Path, options: &Options, runtime: &Runtime) -> Left {
             let config = Config { http_port: 0, rpc_port: 0, ..config };
             runtime.block_on(live(config, true))
         });
-        match ended.and_then(|()| Ok(tree::remove(&dir)?)) {
+        match ended.and_then(|()| Ok(remove_tree::remove(&dir)?)) {
             Err(error) if error.is::<Interrupted>() => return Left::Interrupted,
             Err(error) => tracing::warn!(error = %format!("{error:#}"), "something of it is left"),
             Ok(()) => {}
@@ -177,7 +177,7 @@ fn settle(options: &Options) -> anyhow::Result<Config> {
         .collect();
     let machine = Machine {
         hostname: hostname.to_string_lossy().into_owned(),
-        temporary: leftover::own(),
+        temporary: dev_cleanup::own(),
         environment,
         is_root: nix::unistd::geteuid().is_root(),
         addresses: LazyCell::new(fingerprint::addresses),

@@ -4,18 +4,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use stead_client::upstream::{Question, Told};
+use stead_client::{Desired, Lease, Upstream, UpstreamError};
+use stead_model::{Allocation, Index, Node, NodeId};
+use stead_server::{NodeAllocs, SeenAllocs, Server, ServerError};
+use stead_sys::error;
 
-use super::learn::learn;
-use super::rpc::servers::Servers;
-use crate::client::upstream::{Question, Told};
-use crate::client::{Desired, Lease, Upstream, UpstreamError};
-use crate::model::{Allocation, Index, Node, NodeId};
-use crate::server::{NodeAllocs, NodeLease, Reign, SeenAllocs, Server, ServerError};
-use crate::sys::report;
+use crate::cluster::rpc::remote_upstream::Servers;
+use crate::cluster::rpc::watch_endpoint::learn;
 
 /// The server of this very agent, and the leader behind it for what only that can do.
 #[derive(Debug)]
-pub(super) struct OwnServer {
+pub(crate) struct OwnServer {
     server: Server,
     /// None when this server speaks to no other.
     others: Option<Servers>,
@@ -24,7 +24,7 @@ pub(super) struct OwnServer {
 }
 
 impl OwnServer {
-    pub(super) fn new(server: Server, others: Option<Servers>) -> Self {
+    pub(crate) fn new(server: Server, others: Option<Servers>) -> Self {
         Self { server, others, seen: Mutex::default() }
     }
 
@@ -34,15 +34,8 @@ impl OwnServer {
     }
 }
 
-impl From<NodeLease> for Lease {
-    fn from(lease: NodeLease) -> Self {
-        let NodeLease { ttl, reign: Reign { term, since }, has_neighbours } = lease;
-        Self { ttl, has_neighbours, term, since }
-    }
-}
-
 fn refused(error: &ServerError) -> UpstreamError {
-    UpstreamError { kind: error.kind(), reason: report::chain(error) }
+    UpstreamError { kind: error.kind(), reason: error::chain(error) }
 }
 
 impl Upstream for OwnServer {

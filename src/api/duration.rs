@@ -1,7 +1,7 @@
 //! ◆ Durations as Go has them.
 
-use crate::model::Nanos;
-pub use crate::model::duration::{DurationError, format, parse};
+use stead_model::Nanos;
+pub use stead_model::duration::{DurationError, format, parse};
 
 /// To the nearest whole `unit`, halves away from zero.
 #[must_use]

@@ -9,9 +9,8 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use sha2::{Digest as _, Sha256};
-
-use crate::model::snapshot::TableSize;
-use crate::model::{Manifest, StoredRow};
+use stead_model::snapshot::TableSize;
+use stead_model::{Manifest, StoredRow};
 
 /// The version of the layout. The secrets of tokens are sealed since 2, those of nodes since 3.
 const FORMAT: u32 = 3;

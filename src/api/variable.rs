@@ -1,9 +1,9 @@
 //! ◆ A variable as clients send and see it.
 
 use serde::{Deserialize, Serialize};
+use stead_model::{Items, Nanos, Timestamp, VariableMetadata};
 
 use super::duration::{self, DurationError};
-use crate::model::{self, Items, Nanos, Timestamp, VariableMetadata};
 
 /// A variable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl Variable {
     }
 
     /// All of a variable at that time.
-    pub fn whole(of: model::Variable, now: Timestamp) -> Self {
+    pub fn whole(of: stead_model::Variable, now: Timestamp) -> Self {
         Self { items: Some(of.items), ..Self::metadata(&of.metadata, now) }
     }
 }

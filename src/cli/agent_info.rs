@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::connection::{Connection, failed};
 use super::exit::Outcome;
-use super::form::Form;
 use super::output;
+use super::output_format::Form;
 
 /// Show what an agent tells of itself
 #[derive(Debug, clap::Args)]

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 use serde_json::Value;
+use stead_sys::error::chain;
 
 use super::exit::Failure;
 use super::output;
 use crate::agent;
-use crate::api::client::{Client, ClientConfig, ClientError};
-use crate::api::secure::TlsConfig;
-use crate::sys::report::chain;
+use crate::cli::client::tls::TlsConfig;
+use crate::cli::client::{Client, ClientConfig, ClientError};
 
 /// Flags of every command that talks to an agent. Each also comes from `STEAD_…` or `NOMAD_…` in the environment.
 #[derive(Debug, Clone, Default, Args)]

@@ -1,6 +1,6 @@
 //! ◆ How a command ended, and the exit code that tells it.
 
-use crate::sys::report;
+use stead_sys::error;
 
 /// Why a command did not do what was asked.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Failure {
 
     /// "`what`: " and the error with its causes.
     pub(super) fn of(what: &str, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::new(format!("{what}: {}", report::chain(error)))
+        Self::new(format!("{what}: {}", error::chain(error)))
     }
 
     /// With another exit code.

@@ -4,10 +4,11 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
+use stead_jobspec::{formatted, read_source};
+use stead_sys::fs;
+
 use super::exit::{Failure, Outcome};
 use super::output;
-use crate::jobspec::{formatted, read_source};
-use crate::sys::fs;
 
 /// Lay out HCL files as people like to read them
 ///

@@ -1,11 +1,10 @@
 //! ◆ How ids, times, sizes and JSON fields are shown.
 
 use serde_json::Value;
-
-use crate::api::duration;
-pub(super) use crate::api::size::binary as bytes;
-use crate::model::policy::PeriodicConfig;
-use crate::model::{Nanos, Timestamp};
+use stead_api::duration;
+pub(super) use stead_api::size::binary as bytes;
+use stead_model::policy::PeriodicConfig;
+use stead_model::{Nanos, Timestamp};
 
 /// A text field of an answer; empty when it is not there.
 pub(super) fn text<'a>(value: &'a Value, field: &str) -> &'a str {

@@ -7,8 +7,11 @@
 mod acl;
 mod agent;
 mod agent_info;
-mod agent_log;
+mod agent_monitor;
 mod alloc;
+mod alloc_failures;
+pub mod client;
+mod compat;
 mod config;
 mod connection;
 mod deployment;
@@ -17,7 +20,6 @@ mod eval;
 mod exit;
 mod flags;
 mod fmt;
-mod form;
 mod format;
 mod frames;
 mod image;
@@ -27,6 +29,7 @@ mod namespace;
 mod node;
 mod operator;
 mod output;
+mod output_format;
 mod resolve;
 mod server;
 mod service;
@@ -36,15 +39,12 @@ mod status;
 mod system;
 mod tls;
 mod tls_info;
-mod trouble;
-mod unused;
 mod usage;
 mod var;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-
 use connection::Connection;
 use exit::Outcome;
 
@@ -97,7 +97,7 @@ enum Command {
     /// Lay out HCL files as people like to read them
     Fmt(fmt::Args),
     /// Follow an agent's own log
-    Monitor(agent_log::Args),
+    Monitor(agent_monitor::Args),
     /// Work with namespaces
     #[command(subcommand)]
     Namespace(namespace::Command),
@@ -161,8 +161,8 @@ enum Command {
 
 /// Runs the command line `args` (program name first) and returns its exit code.
 pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
-    let command = unused::taken(usage::nomads(Cli::command(), ""), "");
-    let args = flags::rewrite(unused::renamed(args), &command);
+    let command = compat::taken(usage::nomads(Cli::command(), ""), "");
+    let args = flags::rewrite(compat::renamed(args), &command);
     if matches!(args.get(1).map(String::as_str), Some("--version" | "-v")) {
         print_version();
         return ExitCode::SUCCESS;
@@ -172,7 +172,7 @@ pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
         Ok(matches) => matches,
         Err(error) => return refused(&error, wrong),
     };
-    let unused = unused::given(&matches);
+    let unused = compat::given(&matches);
     let cli = match Cli::from_arg_matches(&matches) {
         Ok(cli) => cli,
         Err(error) => return refused(&error, wrong),
@@ -210,11 +210,11 @@ fn refused(error: &clap::Error, wrong: u8) -> ExitCode {
         output::line(error.render().to_string().trim_end());
         return ExitCode::SUCCESS;
     }
-    match unused::absent(error) {
+    match compat::absent(error) {
         Some(name) => output::note(format!("Nomad's command `{name}` is not in stead yet")),
         None => output::note(error.render().to_string().trim_end()),
     }
-    if let Some(meant) = unused::meant(error) {
+    if let Some(meant) = compat::meant(error) {
         output::note(format!("hint: here it is `{meant}`"));
     }
     let is_word = matches!(
@@ -270,7 +270,7 @@ async fn perform(command: Command, connection: &Connection) -> Outcome {
         Command::Eval(command) => eval::run(command, connection).await,
         Command::Image(command) => image::run(command, connection).await,
         Command::Job(command) => job::perform(command, connection).await,
-        Command::Monitor(args) => agent_log::run(args, connection).await,
+        Command::Monitor(args) => agent_monitor::run(args, connection).await,
         Command::Namespace(command) => namespace::run(command, connection).await,
         Command::Node(command) => node::run(command, connection).await,
         Command::Operator(command) => operator::run(command, connection).await,

@@ -5,15 +5,15 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde_json::Value;
+use stead_sys::clock;
 
+use super::alloc_failures::{self, Troubles};
 use super::connection::failed;
 use super::deployment::status as deployment;
 use super::exit::{Failure, Outcome};
 use super::format::{self, is_true, number, text};
 use super::output;
-use super::trouble::{self, Troubles};
-use crate::api::client::{Client, escape};
-use crate::sys::clock;
+use crate::cli::client::{Client, escape};
 
 fn now() -> String {
     format::time(clock::unix_nanos())
@@ -153,7 +153,7 @@ fn finished(eval: &Value, id: &str, verbose: bool) -> bool {
                 self::metric(metric, "      ")
             ));
         }
-        for cure in trouble::cures(groups.values()) {
+        for cure in alloc_failures::cures(groups.values()) {
             output::note(format!("hint: {cure}"));
         }
         let blocked = text(eval, "BlockedEval");

@@ -2,15 +2,15 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_sys::error::Kind;
 
 use super::connection::{Connection, failed, put};
 use super::exit::{Failure, Outcome};
-use super::form::Form;
 use super::format::{self, or_none, text};
 use super::output::{self, pairs, row, table};
+use super::output_format::Form;
 use super::spec;
-use crate::api::client::{Client, escape};
-use crate::sys::report::Kind;
+use crate::cli::client::{Client, escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

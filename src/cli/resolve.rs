@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use super::connection::failed;
 use super::exit::{Failure, Outcome};
-use super::form::Form;
 use super::format::{self, is_true, text};
 use super::output::{self, row, table};
-use crate::api::client::{Client, escape};
+use super::output_format::Form;
+use crate::cli::client::{Client, escape};
 
 /// Prints all that `path` lists, as a program wants it.
 pub(super) async fn all(client: &Client, path: &str, form: &Form) -> Outcome {

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::connection::{Connection, failed};
 use super::exit::{Failure, Outcome};
-use super::form::Form;
 use super::format::{self, list, number, text};
 use super::output::{self, pairs, row, table};
-use crate::api::client::escape;
+use super::output_format::Form;
+use crate::cli::client::escape;
 
 /// How long a node may take to say how its checks are.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -3,9 +3,9 @@
 use std::io::Read as _;
 
 use serde_json::{Map, Value, json};
+use stead_jobspec::{LocalHost, Source};
 
 use super::exit::Failure;
-use crate::jobspec::{self, LocalHost, Source};
 
 /// Reads a file, `-` for standard input. `shape` makes the API's JSON of what its HCL says.
 pub(super) fn read(
@@ -19,8 +19,9 @@ pub(super) fn read(
         return serde_json::from_slice(&bytes).map_err(|error| Failure::of(&what, &error));
     }
     let source = Source { name: path.to_owned(), bytes };
-    let said = jobspec::parse_plain(&source, &LocalHost)
-        .map_err(|error| Failure::new(format!("{what}:\n{}", jobspec::format_error(&error))))?;
+    let said = stead_jobspec::parse_plain(&source, &LocalHost).map_err(|error| {
+        Failure::new(format!("{what}:\n{}", stead_jobspec::format_error(&error)))
+    })?;
     shape(&said).map_err(|text| Failure::new(format!("{what}: {text}")))
 }
 

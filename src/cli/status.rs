@@ -1,14 +1,13 @@
 //! ◇ `status`: show jobs, or whatever an id or a prefix names.
 
-use serde_json::Value;
+use bytes::Bytes;
+use http::Method;
+use serde_json::{Value, json};
 
 use super::connection::{Connection, failed};
 use super::exit::{Failure, Outcome};
-use super::form::Form;
+use super::output_format::Form;
 use super::{alloc, eval, job, node};
-use bytes::Bytes;
-use http::Method;
-use serde_json::json;
 
 /// Show jobs, or whatever an id or a prefix names: a job, allocation, evaluation, deployment or node
 #[derive(Debug, clap::Args)]

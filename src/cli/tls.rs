@@ -9,10 +9,10 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
+use stead_sys::fs::write_atomic;
 
 use super::exit::{Failure, Outcome};
 use super::{output, tls_info as info};
-use crate::sys::fs::write_atomic;
 
 /// The group's commands.
 #[derive(Debug, clap::Subcommand)]

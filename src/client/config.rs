@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use stead_model::Nanos;
+use stead_network::NetworkConfig;
+use stead_sys::http_client::Way;
+
 use crate::artifact;
 use crate::discovery::dns::Domain;
-use crate::model::Nanos;
-use crate::network::NetworkConfig;
-use crate::sys::web::Way;
-use crate::template;
-
-/// The version of Nomad whose behaviour this is; clients look at it.
-pub const NOMAD_VERSION: &str = "2.0.6";
 
 /// Everything a client needs to know before it starts.
 #[derive(Debug, Clone)]
@@ -174,12 +171,12 @@ impl ClientConfig {
             service_discovery: true,
             lists_unhealthy: false,
             host_networks: BTreeMap::new(),
-            denied_functions: template::DENIED.map(str::to_owned).to_vec(),
+            denied_functions: stead_template::DENIED.map(str::to_owned).to_vec(),
             host_volumes: BTreeMap::new(),
             network: None,
             dns: None,
             host_env: BTreeMap::new(),
-            version: NOMAD_VERSION.to_owned(),
+            version: stead_model::NOMAD_VERSION.to_owned(),
             artifacts: artifact::Limits::default(),
             web: Way::default(),
             image_delay: Some(Duration::from_mins(3)),

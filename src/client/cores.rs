@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use stead_sys::tasks::Stop;
 use tokio::sync::watch;
 
+use super::context::Site;
+use super::reserved_cores::Shares;
 use super::run::Lines;
-use super::shares::Shares;
-use super::site::Site;
-use crate::sys::tasks::Stop;
 
 /// Goes on until told to stop; does nothing while nobody has cores of its own.
-pub(super) async fn keep(site: Arc<Site>, lines: watch::Receiver<Lines>, stop: Stop) {
+pub(crate) async fn keep(site: Arc<Site>, lines: watch::Receiver<Lines>, stop: Stop) {
     // What an earlier agent did is not known.
     let mut was_shared = false;
     loop {

@@ -1,7 +1,8 @@
 //! What can go wrong on a node, as those who ask it are told. Texts that Nomad's clients match are Nomad's.
 
-use crate::driver::DriverError;
-use crate::sys::report::{self, Kind};
+use stead_driver::DriverError;
+use stead_sys::error::{self, Kind};
+use stead_sys::node_api_error::NodeApiError;
 
 /// Why the node did not do what it was asked.
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +17,7 @@ pub enum ClientError {
     #[error("Task not found")]
     TaskNotFound,
     /// Several things went wrong.
-    #[error("{}", report::several(.0))]
+    #[error("{}", error::several(.0))]
     Several(Vec<String>),
     /// A path leads out of the allocation's directory.
     #[error("Path escapes the alloc directory")]
@@ -59,6 +60,12 @@ pub enum ClientError {
     /// The driver refused; it names the task and what was attempted.
     #[error(transparent)]
     Driver(DriverError),
+}
+
+impl From<ClientError> for NodeApiError {
+    fn from(error: ClientError) -> Self {
+        Self { kind: error.kind(), text: error::chain(&error) }
+    }
 }
 
 impl ClientError {

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::model::NodeId;
-use crate::sys::{fs, ids};
+use stead_model::NodeId;
+use stead_sys::{fs, ids};
 
 /// Who this node is.
 #[derive(Debug, Clone)]
@@ -35,7 +35,7 @@ impl Identity {
     }
 
     /// A number that follows from the id.
-    pub(super) fn seed(&self) -> u64 {
+    pub(crate) fn seed(&self) -> u64 {
         let digits: String = self.id.as_str().chars().filter(|c| *c != '-').take(16).collect();
         // An id is a UUID.
         u64::from_str_radix(&digits, 16).unwrap_or(1)

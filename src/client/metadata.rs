@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use crate::model::node::MetaChange;
-use crate::sys::fs;
+use stead_model::node::MetaChange;
+use stead_sys::fs;
 
 const FILE: &str = "meta.json";
 
@@ -21,7 +21,7 @@ pub struct Metadata {
 
 impl Metadata {
     /// What is configured, with the changes that are kept in `dir`.
-    pub(super) fn load(dir: &Path, configured: BTreeMap<String, String>) -> io::Result<Self> {
+    pub(crate) fn load(dir: &Path, configured: BTreeMap<String, String>) -> io::Result<Self> {
         let changed = match std::fs::read(dir.join(FILE)) {
             Ok(text) => serde_json::from_slice(&text)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => MetaChange::new(),
@@ -31,12 +31,12 @@ impl Metadata {
     }
 
     /// Keeps the changes in `dir`.
-    pub(super) fn save(&self, dir: &Path) -> io::Result<()> {
+    pub(crate) fn save(&self, dir: &Path) -> io::Result<()> {
         fs::write_atomic(&dir.join(FILE), &serde_json::to_vec(&self.changed)?, 0o600)
     }
 
     /// With more changes.
-    pub(super) fn with(&self, change: MetaChange) -> Self {
+    pub(crate) fn with(&self, change: MetaChange) -> Self {
         let mut meta = self.clone();
         meta.changed.extend(change);
         meta.changed.retain(|key, value| value.is_some() || self.configured.contains_key(key));

@@ -4,12 +4,11 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use stead_network::types::Published;
+use stead_network::{Network, NetworkConfig, NetworkError, NetworkPlan};
+use stead_sys::error;
+use stead_sys::tasks::Stop;
 use tokio::sync::{OnceCell, watch};
-
-use crate::network::request::Published;
-use crate::network::{Network, NetworkConfig, NetworkError, NetworkPlan};
-use crate::sys::report;
-use crate::sys::tasks::Stop;
 
 /// The network room, when there is one.
 #[derive(Debug, Clone)]
@@ -72,7 +71,7 @@ impl Networks {
         match room.follow(hosts, published).await {
             Ok(unheld) => tell_unheld(unheld),
             Err(error) => {
-                tracing::warn!(error = %report::chain(&error), "ports are not published at the node's new addresses");
+                tracing::warn!(error = %error::chain(&error), "ports are not published at the node's new addresses");
             }
         }
     }
@@ -99,6 +98,6 @@ async fn open(
 
 fn tell_unheld(unheld: Vec<(String, NetworkError)>) {
     for (alloc, error) in unheld {
-        tracing::warn!(%alloc, error = %report::chain(&error), "a port of it was taken meanwhile");
+        tracing::warn!(%alloc, error = %error::chain(&error), "a port of it was taken meanwhile");
     }
 }

@@ -4,24 +4,23 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-
-use super::config::ClientConfig;
-use super::fingerprint::{Fingerprint, Interface};
-use super::identity::Identity;
-use crate::driver;
-use crate::model::node::{
+use stead_model::node::{
     DriverInfo, HostNetworkInfo, HostVolumeInfo, NodeAddress, NodeCpu, NodeDisk, NodeEvent,
     NodeMemory, NodeNetwork, NodeProcessors, NodeReservedCpu, NodeReservedNetworks,
     NodeReservedResources, NodeResources,
 };
-use crate::model::{NetworkResource, Node, NodeStatus, Timestamp};
+use stead_model::{NetworkResource, Node, NodeStatus, Timestamp};
+
+use super::config::ClientConfig;
+use super::fingerprint::{Fingerprint, Interface};
+use super::identity::Identity;
 
 /// Puts the node together.
-pub(super) fn node(
+pub(crate) fn node(
     config: &ClientConfig,
     identity: &Identity,
     found: &Fingerprint,
-    drivers: &BTreeMap<String, driver::Fingerprint>,
+    drivers: &BTreeMap<String, stead_driver::Fingerprint>,
     now: Timestamp,
 ) -> Node {
     let mut attributes = found.attributes.clone();
@@ -51,10 +50,10 @@ pub(super) fn node(
 }
 
 /// The attribute with the node's own address.
-pub(super) const ADDRESS: &str = "unique.network.ip-address";
+pub(crate) const ADDRESS: &str = "unique.network.ip-address";
 
 /// `node` with the addresses that were found now; none when it has them already.
-pub(super) fn moved(node: &Node, interfaces: &[Interface]) -> Option<Node> {
+pub(crate) fn moved(node: &Node, interfaces: &[Interface]) -> Option<Node> {
     let networks = node_networks(interfaces);
     let known = &node.node_resources.node_networks;
     let leads_out = |network: &NodeNetwork| {
@@ -76,7 +75,7 @@ pub(super) fn moved(node: &Node, interfaces: &[Interface]) -> Option<Node> {
 
 /// `node` with so many MiB for allocations; none when that is about what it has. What they use is theirs already, so it only grows:
 /// when an agent that began on a full disk has seen it emptied.
-pub(super) fn roomier(node: &Node, free_mb: i64) -> Option<Node> {
+pub(crate) fn roomier(node: &Node, free_mb: i64) -> Option<Node> {
     let known = node.node_resources.disk.disk_mb;
     if free_mb <= known + known / 4 + 16 {
         return None;
@@ -87,7 +86,7 @@ pub(super) fn roomier(node: &Node, free_mb: i64) -> Option<Node> {
 }
 
 /// What the machine is short of when an allocation fails for that `reason`, if it is that.
-pub(super) fn shortage(reason: &str) -> Option<&'static str> {
+pub(crate) fn shortage(reason: &str) -> Option<&'static str> {
     // As the standard library writes errno(3): EAGAIN, ENOMEM, ENFILE, EMFILE, ENOSPC.
     const SHORTAGES: [(&str, &str); 5] = [
         ("(os error 11)", "processes"),
@@ -101,13 +100,13 @@ pub(super) fn shortage(reason: &str) -> Option<&'static str> {
 }
 
 /// `node` with something that happened to it, which those read who look at the node.
-pub(super) fn with_event(node: &Node, message: &str, now: Timestamp) -> Node {
+pub(crate) fn with_event(node: &Node, message: &str, now: Timestamp) -> Node {
     let mut node = node.clone();
     node.push_event(NodeEvent { timestamp: now, ..NodeEvent::new("Client", message) });
     node
 }
 
-fn info(found: &driver::Fingerprint, now: Timestamp) -> DriverInfo {
+fn info(found: &stead_driver::Fingerprint, now: Timestamp) -> DriverInfo {
     DriverInfo {
         attributes: found.attributes.clone(),
         detected: found.detected,

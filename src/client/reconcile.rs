@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::model::{AllocId, Allocation, Index};
+use stead_model::{AllocId, Allocation, Index};
 
 /// What is to be done, in this order: what stops makes room for what starts.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -91,9 +91,10 @@ pub fn reconcile(
 
 #[cfg(test)]
 mod tests {
+    use stead_model::DesiredStatus;
+    use stead_model::resources::AllocatedPort;
+
     use super::*;
-    use crate::model::DesiredStatus;
-    use crate::model::resources::AllocatedPort;
 
     fn alloc(id: &str, index: Index, desired_status: DesiredStatus) -> (AllocId, Arc<Allocation>) {
         let alloc = Allocation {

@@ -6,22 +6,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use stead_model::{Allocation, NodeId, ServiceKey, ServiceRegistration};
+use stead_network::types::Protocol;
+use stead_network::{dns, etc_files, port_owner};
+use stead_sys::tasks::{Stop, Tasks};
 
 use super::config::DnsConfig;
-use super::learned::Learned;
+use super::query_cache::Learned;
 use super::upstream::{Question, Told, Upstream};
 use crate::discovery::dns::{Domain, Instance, Listener, Surroundings};
-use crate::model::{Allocation, NodeId, ServiceKey, ServiceRegistration};
-use crate::network::request::Protocol;
-use crate::network::{dns, files, holder};
-use crate::sys::tasks::{Stop, Tasks};
 
 /// Where who asks from elsewhere than a task looks for services.
 const DEFAULT_NAMESPACE: &str = "default";
 
 /// The node's DNS. Clones are the same one.
 #[derive(Debug, Clone)]
-pub(super) struct Resolver {
+pub(crate) struct Resolver {
     domain: Domain,
     port: u16,
     known: Arc<Known>,
@@ -37,7 +37,7 @@ struct Known {
 
 impl Resolver {
     /// Begins to answer, if it is to. A node whose port is taken does without: its tasks ask the host's resolvers.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         config: Option<&DnsConfig>,
         upstream: &Arc<dyn Upstream>,
         node: &NodeId,
@@ -47,7 +47,7 @@ impl Resolver {
             Ok(listener) => listener,
             Err(error) => {
                 let port = config.port;
-                let holder = holder::find(Protocol::Udp, Ipv4Addr::LOCALHOST.into(), port);
+                let holder = port_owner::find(Protocol::Udp, Ipv4Addr::LOCALHOST.into(), port);
                 tracing::warn!(
                     %error, %holder,
                     "dns: port {port} of 127.0.0.1 cannot be had, so services are not found by name; `client {{ dns {{ port = … }} }}` names another"
@@ -65,12 +65,12 @@ impl Resolver {
     }
 
     /// Its port on loopback.
-    pub(super) fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.port
     }
 
     /// Notes whose questions come from that address. Returns the domains in which its tasks look for short names.
-    pub(super) fn admit(&self, alloc: &Allocation, address: Option<Ipv4Addr>) -> [String; 2] {
+    pub(crate) fn admit(&self, alloc: &Allocation, address: Option<Ipv4Addr>) -> [String; 2] {
         if let Some(address) = address {
             let mut known = self.known.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
             known.insert(address.into(), alloc.namespace.clone());
@@ -79,7 +79,7 @@ impl Resolver {
     }
 
     /// Ends it.
-    pub(super) async fn shutdown(&self, grace: Duration) {
+    pub(crate) async fn shutdown(&self, grace: Duration) {
         if !self.tasks.shutdown(grace).await {
             tracing::warn!("dns: some questions did not end in time");
         }
@@ -118,10 +118,10 @@ impl Surroundings for Known {
 
     /// Read at each question: that takes microseconds, and is never out of date.
     fn resolvers(&self) -> Vec<SocketAddr> {
-        let host =
-            files::HOST_RESOLV_CONFS.map(|path| std::fs::read_to_string(path).unwrap_or_default());
+        let host = etc_files::HOST_RESOLV_CONFS
+            .map(|path| std::fs::read_to_string(path).unwrap_or_default());
         let host = host.each_ref().map(String::as_str);
-        files::nameservers(&host).into_iter().filter_map(resolver).collect()
+        etc_files::nameservers(&host).into_iter().filter_map(resolver).collect()
     }
 }
 

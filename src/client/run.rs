@@ -6,25 +6,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use stead_model::{AllocId, Allocation, ClientStatus, Node};
+use stead_sys::clock::Reading;
+use stead_sys::error::{self, Kind};
+use stead_sys::fs;
+use stead_sys::open_files::OpenFiles;
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::sync::{Notify, watch};
 
 use super::alloc::dir::AllocDir;
-use super::alloc::network;
-use super::alloc::order::{AllocLine, Order};
-use super::alloc::runner;
+use super::alloc::handle::{AllocLine, Order};
+use super::alloc::{network, runner};
 use super::config::{ClientConfig, HostNetwork};
+use super::context::{self, Site};
 use super::journal::{AllocRow, Recovered, TaskRow};
 use super::reconcile::{Known, reconcile};
-use super::site::{self, Site};
 use super::status::StatusBoard;
 use super::upstream::{self, Desired, Lease, Upstream, UpstreamError};
 use super::{fingerprint, node};
-use crate::model::{AllocId, Allocation, ClientStatus, Node};
-use crate::sys::clock::Reading;
-use crate::sys::fs;
-use crate::sys::open_files::OpenFiles;
-use crate::sys::report::{self, Kind};
-use crate::sys::tasks::{Stop, Tasks};
 
 /// By how many seconds a clock is set that nobody would call right before: what NTP corrects in passing is less.
 const SET: i64 = 30;
@@ -33,10 +32,10 @@ const SET: i64 = 30;
 const ROOM: u64 = 64 << 20;
 
 /// The allocations the node has anything of.
-pub(super) type Lines = imbl::OrdMap<AllocId, AllocLine>;
+pub(crate) type Lines = imbl::OrdMap<AllocId, AllocLine>;
 
 /// What of the node its owner or a router may change while the agent runs: its addresses, and room on its disk.
-pub(super) struct Addresses {
+pub(crate) struct Addresses {
     pub interface: String,
     pub networks: BTreeMap<String, HostNetwork>,
     /// Where allocations are; none when their room is configured.
@@ -54,7 +53,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     /// Those of a node that begins.
-    pub(super) fn of(config: &ClientConfig, node: watch::Sender<Arc<Node>>) -> Self {
+    pub(crate) fn of(config: &ClientConfig, node: watch::Sender<Arc<Node>>) -> Self {
         Self {
             interface: config.network_interface.clone(),
             networks: config.host_networks.clone(),
@@ -148,7 +147,7 @@ impl Addresses {
 
 /// Registers the node, again whenever it changes, and says that it is alive. `registered` counts the servers' states
 /// that the node was new to: more than one means that servers forgot it, or went back to a state before what they `desired`.
-pub(super) async fn register(
+pub(crate) async fn register(
     site: Arc<Site>,
     mut addresses: Addresses,
     desired: watch::Receiver<Option<Arc<Desired>>>,
@@ -201,7 +200,7 @@ pub(super) async fn register(
             Err(error) => {
                 let lease = site.contact.lease_left();
                 if failures > 3 && lease.is_zero() {
-                    tracing::warn!(error = %report::chain(&error), "servers not reached");
+                    tracing::warn!(error = %error::chain(&error), "servers not reached");
                 }
                 failures += 1;
                 upstream::beat_again_after(failures, lease)
@@ -217,7 +216,7 @@ pub(super) async fn register(
 }
 
 /// Asks what the servers want, again and again.
-pub(super) async fn watch_desired(
+pub(crate) async fn watch_desired(
     site: Arc<Site>,
     upstream: Arc<dyn Upstream>,
     mut registered: watch::Receiver<u64>,
@@ -253,7 +252,7 @@ pub(super) async fn watch_desired(
                 }
             }
             Err(error) => {
-                tracing::debug!(error = %report::chain(&error), "desired allocations not known");
+                tracing::debug!(error = %error::chain(&error), "desired allocations not known");
                 failures += 1;
                 tokio::select! {
                     biased;
@@ -267,7 +266,7 @@ pub(super) async fn watch_desired(
 
 /// For how long ended allocations are kept for their logs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Keep {
+pub(crate) struct Keep {
     /// Until there are so many allocations …
     pub allocs: usize,
     /// … or so many percent of the disk are in use.
@@ -278,7 +277,7 @@ pub(super) struct Keep {
 const LOOK: Duration = Duration::from_mins(1);
 
 /// Owns the allocations: starts what is new, tells what changed, forgets what nobody knows.
-pub(super) struct Keeper {
+pub(crate) struct Keeper {
     pub site: Arc<Site>,
     pub board: Arc<StatusBoard>,
     pub tasks: Tasks,
@@ -295,7 +294,7 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    pub(super) fn new(
+    pub(crate) fn new(
         site: Arc<Site>,
         board: Arc<StatusBoard>,
         tasks: Tasks,
@@ -317,7 +316,7 @@ impl Keeper {
     }
 
     /// Takes over what an earlier agent left, before any server is asked. What no record tells of goes.
-    pub(super) async fn recover(&mut self, recovered: Recovered) {
+    pub(crate) async fn recover(&mut self, recovered: Recovered) {
         for (id, reason) in recovered.damaged {
             tracing::error!(alloc = %id, %reason, "journal row is damaged; the allocation is removed");
             let alloc = Arc::new(Allocation { id: id.clone(), ..Allocation::default() });
@@ -331,7 +330,7 @@ impl Keeper {
         sweep(&self.site, &lines).await;
     }
 
-    pub(super) async fn run(mut self, stop: Stop) {
+    pub(crate) async fn run(mut self, stop: Stop) {
         let mut node = self.site.node.clone();
         loop {
             self.drop_gone();
@@ -397,7 +396,7 @@ impl Keeper {
         }
         for alloc in steps.start {
             let cluster = Arc::clone(&cluster);
-            let row = AllocRow { alloc, cluster, since: site::now(), ..AllocRow::default() };
+            let row = AllocRow { alloc, cluster, since: context::now(), ..AllocRow::default() };
             self.start(row, None).await;
         }
     }
@@ -516,7 +515,7 @@ async fn sweep(site: &Site, lines: &Lines) {
             site.drivers.end_unknown(&site.settings.cgroup_parent, &name).await;
             match AllocDir::new(&dir, &name.as_str().into()).remove() {
                 Ok(()) => tracing::info!(alloc = %name, "removed what an allocation left"),
-                Err(error) => tracing::warn!(error = %report::chain(&error), "leftover stays"),
+                Err(error) => tracing::warn!(error = %error::chain(&error), "leftover stays"),
             }
         }
     }

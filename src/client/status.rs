@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use stead_model::{AllocId, Allocation, NodeId};
+use stead_sys::error::{self, Kind};
+use stead_sys::tasks::Stop;
 use tokio::sync::{Notify, watch};
 
 use super::upstream::{self, Upstream};
-use crate::model::{AllocId, Allocation, NodeId};
-use crate::sys::report::{self, Kind};
-use crate::sys::tasks::Stop;
 
 /// The newest word on each allocation that the servers do not have yet.
 #[derive(Debug, Default)]
@@ -106,10 +106,10 @@ impl StatusBoard {
             if error.kind == Kind::Invalid {
                 self.delivered.send_replace(said);
                 // Nothing will make them accept it; keep the node's other news flowing.
-                tracing::error!(error = %report::chain(&error), "servers refuse the state of allocations");
+                tracing::error!(error = %error::chain(&error), "servers refuse the state of allocations");
                 continue;
             }
-            tracing::warn!(error = %report::chain(&error), "state of allocations not delivered yet");
+            tracing::warn!(error = %error::chain(&error), "state of allocations not delivered yet");
             self.put_back(allocs);
             failures += 1;
             tokio::select! {

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-
-use crate::model::{
+pub use stead_model::lease::Lease;
+use stead_model::{
     AllocId, Allocation, Index, Node, NodeId, ServiceKey, ServiceRegistration, Variable,
     VariableKey, VariableMetadata,
 };
-use crate::sys::report::Kind;
+use stead_sys::error::Kind;
 
 /// The servers, as a node sees them. Every call may fail and is made again by the node.
 pub trait Upstream: Debug + Send + Sync {
@@ -57,12 +57,12 @@ const RETRY: [Duration; 6] = [
 ];
 
 /// How long to wait when that many attempts, one or more, failed in a row.
-pub(super) fn retry_after(failures: usize) -> Duration {
+pub(crate) fn retry_after(failures: usize) -> Duration {
     RETRY.get(failures.saturating_sub(1)).or(RETRY.last()).copied().unwrap_or_default()
 }
 
 /// The same for heartbeats, with so much left of the lease. No long pause while it can still be kept: tasks may end with it.
-pub(super) fn beat_again_after(failures: usize, lease: Duration) -> Duration {
+pub(crate) fn beat_again_after(failures: usize, lease: Duration) -> Duration {
     const WHILE_LEASED: Duration = Duration::from_millis(500);
     let pause = retry_after(failures);
     if lease.is_zero() { pause } else { pause.min(WHILE_LEASED).min(lease) }
@@ -117,26 +117,12 @@ pub struct Asker {
 
 /// The answer to a [`Question`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the questions say it")]
 pub enum Told {
     Service(Vec<ServiceRegistration>),
     Services(BTreeMap<String, BTreeSet<String>>),
     Variable(Option<Variable>),
     Variables(Vec<VariableMetadata>),
     Identity(String),
-}
-
-/// For how long the servers believe that the node is alive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lease {
-    /// The next heartbeat is due before this has passed.
-    pub ttl: Duration,
-    /// Whether there are other nodes, whose tasks may be sent to those of this one.
-    pub has_neighbours: bool,
-    /// In which term of raft the leader that answered leads …
-    pub term: u64,
-    /// … and the index of its state when that began.
-    pub since: Index,
 }
 
 /// What the servers want of a node.

@@ -9,7 +9,7 @@ use super::error::DriverError;
 
 /// The keys one driver knows, in its config or in one of its blocks.
 #[derive(Debug)]
-pub(super) struct Schema {
+pub(crate) struct Schema {
     /// The driver's name, for errors.
     pub driver: &'static str,
     /// Keys with effect.
@@ -20,7 +20,7 @@ pub(super) struct Schema {
 
 /// A checked map: every key in it is known.
 #[derive(Debug)]
-pub(super) struct Keys<'a> {
+pub(crate) struct Keys<'a> {
     driver: &'static str,
     /// Prefix of the keys in errors: empty, or `mount.`
     within: String,
@@ -29,7 +29,7 @@ pub(super) struct Keys<'a> {
 
 impl<'a> Keys<'a> {
     /// Refuses `map` when it has a key that `schema` does not know.
-    pub(super) fn check(schema: &Schema, map: &'a Map<String, Value>) -> Result<Self, DriverError> {
+    pub(crate) fn check(schema: &Schema, map: &'a Map<String, Value>) -> Result<Self, DriverError> {
         Self::check_within(schema, map, String::new())
     }
 
@@ -58,7 +58,7 @@ impl<'a> Keys<'a> {
     }
 
     /// An error about one of the keys.
-    pub(super) fn invalid(&self, key: &str, why: impl Into<String>) -> DriverError {
+    pub(crate) fn invalid(&self, key: &str, why: impl Into<String>) -> DriverError {
         DriverError::InvalidValue {
             driver: self.driver,
             key: format!("{}{key}", self.within),
@@ -67,12 +67,12 @@ impl<'a> Keys<'a> {
     }
 
     /// A string; numbers and booleans are taken as they are written.
-    pub(super) fn text(&self, key: &str) -> Result<Option<String>, DriverError> {
+    pub(crate) fn text(&self, key: &str) -> Result<Option<String>, DriverError> {
         self.value(key).map(|value| self.as_text(key, value)).transpose()
     }
 
     /// A string that must be there and not be empty.
-    pub(super) fn required(&self, key: &str) -> Result<String, DriverError> {
+    pub(crate) fn required(&self, key: &str) -> Result<String, DriverError> {
         self.text(key)?.filter(|text| !text.is_empty()).ok_or_else(|| DriverError::MissingKey {
             driver: self.driver,
             key: format!("{}{key}", self.within),
@@ -80,7 +80,7 @@ impl<'a> Keys<'a> {
     }
 
     /// A list of strings; a single string is a list of one.
-    pub(super) fn texts(&self, key: &str) -> Result<Vec<String>, DriverError> {
+    pub(crate) fn texts(&self, key: &str) -> Result<Vec<String>, DriverError> {
         match self.value(key) {
             None => Ok(Vec::new()),
             Some(Value::Array(items)) => items.iter().map(|item| self.as_text(key, item)).collect(),
@@ -89,7 +89,7 @@ impl<'a> Keys<'a> {
     }
 
     /// `true` when set to true.
-    pub(super) fn flag(&self, key: &str) -> Result<bool, DriverError> {
+    pub(crate) fn flag(&self, key: &str) -> Result<bool, DriverError> {
         match self.value(key) {
             None => Ok(false),
             Some(Value::Bool(flag)) => Ok(*flag),
@@ -100,7 +100,7 @@ impl<'a> Keys<'a> {
     }
 
     /// A whole number.
-    pub(super) fn integer(&self, key: &str) -> Result<Option<i64>, DriverError> {
+    pub(crate) fn integer(&self, key: &str) -> Result<Option<i64>, DriverError> {
         let parsed = match self.value(key) {
             None => return Ok(None),
             Some(Value::Number(number)) => number.as_i64(),
@@ -111,7 +111,7 @@ impl<'a> Keys<'a> {
     }
 
     /// A whole number that is not negative.
-    pub(super) fn natural(&self, key: &str) -> Result<Option<u64>, DriverError> {
+    pub(crate) fn natural(&self, key: &str) -> Result<Option<u64>, DriverError> {
         self.integer(key)?
             .map(|number| {
                 u64::try_from(number).map_err(|_| self.invalid(key, "must not be negative"))
@@ -120,7 +120,7 @@ impl<'a> Keys<'a> {
     }
 
     /// Milliseconds, from Go's notation with one unit (`1h`, `5m`, `10s`, `250ms`) or from nanoseconds as a number.
-    pub(super) fn duration_ms(&self, key: &str) -> Result<Option<u64>, DriverError> {
+    pub(crate) fn duration_ms(&self, key: &str) -> Result<Option<u64>, DriverError> {
         let Some(text) = self.text(key)? else { return Ok(None) };
         if let Ok(nanos) = text.parse::<u64>() {
             return Ok(Some(nanos / 1_000_000));
@@ -141,7 +141,7 @@ impl<'a> Keys<'a> {
     }
 
     /// A map of strings, written as a block, as several, or as an object.
-    pub(super) fn pairs(&self, key: &str) -> Result<BTreeMap<String, String>, DriverError> {
+    pub(crate) fn pairs(&self, key: &str) -> Result<BTreeMap<String, String>, DriverError> {
         let mut pairs = BTreeMap::new();
         for map in self.maps(key)? {
             for (name, value) in map {
@@ -152,7 +152,7 @@ impl<'a> Keys<'a> {
     }
 
     /// The blocks of one name, each checked against `schema`.
-    pub(super) fn blocks(&self, key: &str, schema: &Schema) -> Result<Vec<Keys<'a>>, DriverError> {
+    pub(crate) fn blocks(&self, key: &str, schema: &Schema) -> Result<Vec<Keys<'a>>, DriverError> {
         self.maps(key)?
             .into_iter()
             .map(|map| Keys::check_within(schema, map, format!("{}{key}.", self.within)))
@@ -197,8 +197,9 @@ fn is_unset(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     const SCHEMA: Schema = Schema {
         driver: "raw_exec",

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use crate::sys::report::Kind;
+use stead_sys::error::Kind;
 
 /// Why a driver could not do what it was asked.
 #[derive(Debug, thiserror::Error)]
@@ -137,11 +137,11 @@ impl DriverError {
 }
 
 /// The error and its causes, for a record that outlives the process that met it.
-pub(super) fn told(error: &(dyn Error + 'static)) -> String {
-    crate::sys::report::chain(error)
+pub(crate) fn told(error: &(dyn Error + 'static)) -> String {
+    stead_sys::error::chain(error)
 }
 
 /// Makes an error the reason that a shim reports: what it was to do, and why that failed.
-pub(super) fn failed_to(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String {
+pub(crate) fn failed_to(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String {
     move |error| format!("{what}: {error}")
 }

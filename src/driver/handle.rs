@@ -17,6 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use stead_sys::open_files::lacks_descriptors;
+use stead_sys::tasks::blocking;
+use stead_sys::{clock, remove_tree};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::OnceCell;
 
@@ -26,12 +29,9 @@ use super::error::told;
 use super::process::{Ending, Process, ProcessId, is_another_boot};
 use super::session::{self, ExecRequest, ExecSession};
 use super::shim::launch::Program;
-use super::shim::records::{Records, Report, Running, Task, Workload};
+use super::shim::state_files::{Records, Report, Running, Task, Workload};
 use super::shim::streams;
 use super::{DriverError, TaskStats, mock};
-use crate::sys::open_files::lacks_descriptors;
-use crate::sys::tasks::blocking;
-use crate::sys::{clock, tree};
 
 /// When something is tried again that the machine had no means for.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ pub struct ExitResult {
 }
 
 impl ExitResult {
-    pub(super) fn of(ending: Option<Ending>, oom_kills: u64, finished_at: i64) -> Self {
+    pub(crate) fn of(ending: Option<Ending>, oom_kills: u64, finished_at: i64) -> Self {
         let (exit_code, signal, err) = match ending {
             Some(Ending::Exited(code)) => (code, 0, None),
             Some(Ending::Signaled(signal)) => (128 + signal, signal, None),
@@ -120,7 +120,7 @@ struct ShimTask {
 }
 
 impl TaskHandle {
-    pub(super) fn of_mock(task: mock::MockTask) -> Self {
+    pub(crate) fn of_mock(task: mock::MockTask) -> Self {
         Self(Inner::Mock(task))
     }
 
@@ -229,7 +229,7 @@ impl TaskHandle {
     }
 }
 
-pub(super) async fn start(
+pub(crate) async fn start(
     program: &Program,
     stored: StoredHandle,
     context: TaskContext,
@@ -277,7 +277,7 @@ pub(super) async fn start(
     }
 }
 
-pub(super) async fn recover(program: &Program, stored: StoredHandle) -> TaskHandle {
+pub(crate) async fn recover(program: &Program, stored: StoredHandle) -> TaskHandle {
     let records = Records::at(&stored.state);
     // An agent that died while it started the task leaves a shim that is about to write its record.
     for _ in 0..500 {
@@ -340,7 +340,7 @@ fn make_dir(path: &std::path::Path) -> io::Result<()> {
 
 async fn remove_dir(stored: StoredHandle) -> Result<(), DriverError> {
     let path = stored.state.clone();
-    let removed = blocking(move || tree::remove(&path)).await;
+    let removed = blocking(move || remove_tree::remove(&path)).await;
     removed.map_err(|source| {
         let (task, path) = (stored.task, stored.state);
         DriverError::State { task, doing: "remove", path, source }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
+use stead_sys::clock::unix_nanos;
 use tokio::sync::watch;
 
 use super::config::{Keys, Schema};
@@ -16,7 +17,6 @@ use super::plan::{MockPlan, Plan, Work};
 use super::{DriverError, Fingerprint};
 use crate::logs::Stream;
 use crate::logs::rotate::{Policy, Writer};
-use crate::sys::clock::unix_nanos;
 
 const SCHEMA: Schema = Schema {
     driver: "mock_driver",
@@ -36,7 +36,7 @@ const SCHEMA: Schema = Schema {
     unsupported: &[],
 };
 
-pub(super) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
+pub(crate) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
     let work = MockPlan {
         run_for_ms: keys.duration_ms("run_for")?,
@@ -59,7 +59,7 @@ fn small(keys: &Keys<'_>, key: &str) -> Result<i32, DriverError> {
     i32::try_from(number).map_err(|_| keys.invalid(key, "is out of range"))
 }
 
-pub(super) fn fingerprint() -> Fingerprint {
+pub(crate) fn fingerprint() -> Fingerprint {
     Fingerprint {
         attributes: BTreeMap::from([("driver.mock_driver".to_owned(), "1".to_owned())]),
         detected: true,
@@ -78,7 +78,7 @@ enum Asked {
 
 /// A task in memory.
 #[derive(Debug, Clone)]
-pub(super) struct MockTask {
+pub(crate) struct MockTask {
     stored: StoredHandle,
     plan: Arc<MockPlan>,
     started_at: i64,
@@ -87,7 +87,7 @@ pub(super) struct MockTask {
     exited: watch::Sender<Option<ExitResult>>,
 }
 
-pub(super) async fn start(
+pub(crate) async fn start(
     plan: MockPlan,
     stored: StoredHandle,
     context: &TaskContext,
@@ -108,7 +108,7 @@ pub(super) async fn start(
         stored,
         plan: Arc::new(plan),
         started_at: unix_nanos(),
-        started: tokio::time::Instant::from_std(crate::sys::clock::monotonic()),
+        started: tokio::time::Instant::from_std(stead_sys::clock::monotonic()),
         asked: watch::channel(Asked::Nothing).0,
         exited: watch::channel(None).0,
     };
@@ -128,7 +128,7 @@ fn write_output(plan: &MockPlan, context: &TaskContext) -> std::io::Result<()> {
 }
 
 /// A pretended task does not outlive the agent that pretended.
-pub(super) fn recover(stored: StoredHandle) -> TaskHandle {
+pub(crate) fn recover(stored: StoredHandle) -> TaskHandle {
     let exited = ExitResult {
         exit_code: 1,
         signal: 0,
@@ -140,22 +140,22 @@ pub(super) fn recover(stored: StoredHandle) -> TaskHandle {
         stored,
         plan: Arc::default(),
         started_at: 0,
-        started: tokio::time::Instant::from_std(crate::sys::clock::monotonic()),
+        started: tokio::time::Instant::from_std(stead_sys::clock::monotonic()),
         asked: watch::channel(Asked::Nothing).0,
         exited: watch::channel(Some(exited)).0,
     })
 }
 
 impl MockTask {
-    pub(super) fn stored(&self) -> StoredHandle {
+    pub(crate) fn stored(&self) -> StoredHandle {
         self.stored.clone()
     }
 
-    pub(super) fn started_at(&self) -> i64 {
+    pub(crate) fn started_at(&self) -> i64 {
         self.started_at
     }
 
-    pub(super) fn signal(&self, signal: i32) -> Result<(), DriverError> {
+    pub(crate) fn signal(&self, signal: i32) -> Result<(), DriverError> {
         let task = self.stored.task.clone();
         if let Some(reason) = &self.plan.signal_error {
             let source = std::io::Error::other(reason.clone());
@@ -168,12 +168,12 @@ impl MockTask {
         Ok(())
     }
 
-    pub(super) fn kill(&self) {
+    pub(crate) fn kill(&self) {
         self.asked.send_replace(Asked::Kill);
     }
 
     /// Whoever waits lives the task's life; the first to see its end tells the others.
-    pub(super) async fn wait(&self) -> ExitResult {
+    pub(crate) async fn wait(&self) -> ExitResult {
         let known = self.exited.borrow().clone();
         if let Some(exited) = known {
             return exited;

@@ -20,7 +20,7 @@ pub struct Plan {
     pub network: NetworkNeed,
     /// Labels of the group's ports that the task publishes.
     pub ports: Vec<String>,
-    pub(super) work: Work,
+    pub(crate) work: Work,
 }
 
 /// The network a task's config asks for.
@@ -39,7 +39,7 @@ pub enum NetworkNeed {
 }
 
 impl Plan {
-    pub(super) fn of(work: Work) -> Self {
+    pub(crate) fn of(work: Work) -> Self {
         Self { image: None, network: NetworkNeed::Group, ports: Vec::new(), work }
     }
 }
@@ -75,7 +75,7 @@ impl std::fmt::Debug for RegistryAuth {
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Work {
+pub(crate) enum Work {
     Process(ProcessPlan),
     Container(Box<ContainerPlan>),
     Mock(MockPlan),
@@ -83,7 +83,7 @@ pub(super) enum Work {
 
 /// A process of the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ProcessPlan {
+pub(crate) struct ProcessPlan {
     pub command: String,
     pub args: Vec<String>,
     pub work_dir: Option<String>,
@@ -94,7 +94,7 @@ pub(super) struct ProcessPlan {
 
 /// What the mock driver pretends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct MockPlan {
+pub(crate) struct MockPlan {
     /// Milliseconds; `None` runs until it is stopped.
     pub run_for_ms: Option<u64>,
     pub exit_code: i32,

@@ -8,8 +8,7 @@ use std::sync::OnceLock;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
-
-use crate::sys::open_files::lacks_descriptors;
+use stead_sys::open_files::lacks_descriptors;
 
 /// Which process: the kernel may give the pid to another one, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,14 +21,14 @@ pub struct ProcessId {
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(crate) enum Ending {
     Exited(i32),
     Signaled(i32),
 }
 
 impl Ending {
     /// From the status that wait(2) gives.
-    pub(super) fn from_wait_status(status: i32) -> Self {
+    pub(crate) fn from_wait_status(status: i32) -> Self {
         if libc::WIFSIGNALED(status) {
             Self::Signaled(libc::WTERMSIG(status))
         } else {
@@ -47,7 +46,7 @@ fn stat_fields(pid: i32) -> io::Result<Vec<String>> {
 
 impl ProcessId {
     /// The process that has this pid now.
-    pub(super) fn of(pid: i32) -> io::Result<Self> {
+    pub(crate) fn of(pid: i32) -> io::Result<Self> {
         let start_time = stat_fields(pid)?
             .get(19)
             .and_then(|field| field.parse().ok())
@@ -58,14 +57,14 @@ impl ProcessId {
 
 /// A process held open: its pid cannot mean another one while this lives.
 #[derive(Debug)]
-pub(super) struct Process {
+pub(crate) struct Process {
     id: ProcessId,
     fd: OwnedFd,
 }
 
 impl Process {
     /// Opens the process if it still exists, also as a zombie. `None` when it is gone or its pid is another's.
-    pub(super) fn open(id: ProcessId) -> io::Result<Option<Self>> {
+    pub(crate) fn open(id: ProcessId) -> io::Result<Option<Self>> {
         let fd = match pidfd_open(id.pid) {
             Ok(fd) => fd,
             Err(error) if error.raw_os_error() == Some(libc::ESRCH) => return Ok(None),
@@ -80,22 +79,22 @@ impl Process {
     }
 
     /// A descriptor that polls readable once the process has ended.
-    pub(super) fn fd(&self) -> BorrowedFd<'_> {
+    pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 
-    pub(super) fn try_clone_fd(&self) -> io::Result<OwnedFd> {
+    pub(crate) fn try_clone_fd(&self) -> io::Result<OwnedFd> {
         self.fd.try_clone()
     }
 
     /// Whether it has not ended. A zombie has.
-    pub(super) fn is_alive(&self) -> bool {
+    pub(crate) fn is_alive(&self) -> bool {
         let mut fds = [PollFd::new(self.fd.as_fd(), PollFlags::POLLIN)];
         !matches!(poll(&mut fds, PollTimeout::ZERO), Ok(n) if n > 0)
     }
 
     #[expect(unsafe_code, reason = "pidfd_send_signal(2) has no safe wrapper")]
-    pub(super) fn signal(&self, signal: i32) -> io::Result<()> {
+    pub(crate) fn signal(&self, signal: i32) -> io::Result<()> {
         // SAFETY: the descriptor is ours and open; a null siginfo is allowed.
         let result = unsafe {
             libc::syscall(
@@ -110,7 +109,7 @@ impl Process {
     }
 
     /// Takes the zombie away if the process has ended and is a child of the caller. Does nothing otherwise.
-    pub(super) fn reap(&self) {
+    pub(crate) fn reap(&self) {
         use nix::sys::wait::{Id, WaitPidFlag, waitid};
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG;
         // ECHILD says that it is somebody else's child, who reaps it.
@@ -121,7 +120,7 @@ impl Process {
     ///
     /// Who joined a container and lost its parent comes to the agent, and while it is a zombie the kernel does not
     /// let the container's first process end. That one is left alone: its next shim reads how it ended.
-    pub(super) fn reap_orphans_beside(&self) {
+    pub(crate) fn reap_orphans_beside(&self) {
         let namespace = namespace_of(&self.id.pid.to_string());
         if namespace.is_none() || namespace == namespace_of("self") {
             return;
@@ -137,7 +136,7 @@ impl Process {
 
     /// How it ended, for one who is not its parent: read from the zombie, or asked from the kernel after the
     /// parent took that away (`PIDFD_GET_INFO`, Linux 6.15). `None` when neither knows.
-    pub(super) fn ending(&self) -> Option<Ending> {
+    pub(crate) fn ending(&self) -> Option<Ending> {
         let zombie = stat_fields(self.id.pid).ok().filter(|fields| {
             fields.first().is_some_and(|state| state == "Z" || state == "X")
                 && fields.get(19).and_then(|f| f.parse().ok()) == Some(self.id.start_time)
@@ -204,7 +203,7 @@ pub fn become_subreaper() -> io::Result<()> {
 }
 
 /// Identifies this boot of the machine: a task of another boot is gone whatever its pid says.
-pub(super) fn boot_id() -> String {
+pub(crate) fn boot_id() -> String {
     static KNOWN: OnceLock<String> = OnceLock::new();
     if let Some(id) = KNOWN.get() {
         return id.clone();
@@ -217,7 +216,7 @@ pub(super) fn boot_id() -> String {
 }
 
 /// Whether the machine was started anew since it had that id.
-pub(super) fn is_another_boot(id: &str) -> bool {
+pub(crate) fn is_another_boot(id: &str) -> bool {
     let now = boot_id();
     !now.is_empty() && now != id
 }
@@ -227,7 +226,7 @@ mod tests {
     use super::*;
 
     fn child(script: &str) -> std::process::Child {
-        crate::sys::command::command("sh").arg("-c").arg(script).spawn().unwrap()
+        stead_sys::command::command("sh").arg("-c").arg(script).spawn().unwrap()
     }
 
     fn ended(process: &Process) {

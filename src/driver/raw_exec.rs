@@ -18,7 +18,7 @@ const SCHEMA: Schema = Schema {
     ],
 };
 
-pub(super) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
+pub(crate) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
     let work_dir = keys.text("work_dir")?;
     if work_dir.as_ref().is_some_and(|dir| !dir.starts_with('/')) {
@@ -38,7 +38,7 @@ pub(super) fn plan(config: &Map<String, Value>) -> Result<Plan, DriverError> {
     Ok(Plan::of(Work::Process(work)))
 }
 
-pub(super) fn fingerprint() -> Fingerprint {
+pub(crate) fn fingerprint() -> Fingerprint {
     Fingerprint {
         attributes: BTreeMap::from([("driver.raw_exec".to_owned(), "1".to_owned())]),
         detected: true,
@@ -49,8 +49,9 @@ pub(super) fn fingerprint() -> Fingerprint {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn plan_of(config: &Value) -> Result<Plan, DriverError> {
         plan(config.as_object().unwrap())

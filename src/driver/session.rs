@@ -123,7 +123,7 @@ async fn receive(socket: &mut OwnedReadHalf) -> io::Result<(Tag, Vec<u8>)> {
 }
 
 /// Starts `request` in the task whose state directory this is.
-pub(super) async fn exec(
+pub(crate) async fn exec(
     program: &Program,
     task: &str,
     state: &Path,

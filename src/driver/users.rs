@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The numbers behind a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Identity {
+pub(crate) struct Identity {
     pub uid: u32,
     pub gid: u32,
     /// Supplementary groups, the primary one among them: without it, giving that up would open what is closed
@@ -44,7 +44,7 @@ fn groups(group: &str) -> impl Iterator<Item = (&str, u32, &str)> {
 }
 
 /// Resolves `wanted`; empty is root. A number needs no entry in the files; a name does.
-pub(super) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identity, String> {
+pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identity, String> {
     let (user, wanted_group) = match wanted.split_once(':') {
         Some((user, group)) => (user, Some(group)),
         None => (wanted, None),
@@ -85,7 +85,7 @@ pub(super) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identit
 }
 
 /// The number of a group, by name or number.
-pub(super) fn group_number(wanted: &str, group: &str) -> Result<u32, String> {
+pub(crate) fn group_number(wanted: &str, group: &str) -> Result<u32, String> {
     wanted.parse().ok().map_or_else(
         || {
             groups(group)

@@ -5,23 +5,22 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::error::HttpError;
-use crate::api;
 
 /// Reads a body. Nomad: keys in any case, unknown ones ignored, an empty body is an error.
-pub(super) fn decode<T: DeserializeOwned>(sent: &Bytes) -> Result<T, HttpError> {
-    api::decode::from_value(parse(sent)?).map_err(unreadable)
+pub(crate) fn decode<T: DeserializeOwned>(sent: &Bytes) -> Result<T, HttpError> {
+    stead_api::decode::from_value(parse(sent)?).map_err(unreadable)
 }
 
 /// Reads a body as it is.
-pub(super) fn parse(sent: &Bytes) -> Result<Value, HttpError> {
+pub(crate) fn parse(sent: &Bytes) -> Result<Value, HttpError> {
     if sent.is_empty() {
         return Err(HttpError::bad_request("Request body is empty"));
     }
-    api::decode::parse(sent).map_err(unreadable)
+    stead_api::decode::parse(sent).map_err(unreadable)
 }
 
 /// Reads a body that may be left out.
-pub(super) fn decode_or_default<T: DeserializeOwned + Default>(
+pub(crate) fn decode_or_default<T: DeserializeOwned + Default>(
     sent: &Bytes,
 ) -> Result<T, HttpError> {
     if sent.is_empty() { Ok(T::default()) } else { decode(sent) }
@@ -29,6 +28,6 @@ pub(super) fn decode_or_default<T: DeserializeOwned + Default>(
 
 /// Why a body is refused.
 #[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
-pub(super) fn unreadable(error: api::decode::DecodeError) -> HttpError {
+pub(crate) fn unreadable(error: stead_api::decode::DecodeError) -> HttpError {
     HttpError::bad_request(error.to_string())
 }

@@ -8,16 +8,15 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use serde_json::{Map, Value};
+use stead_api::acl::Lifetime;
+use stead_api::admission::JobLimits;
+use stead_server::Server;
+use stead_state::{State, Watch};
 
 use super::error::HttpError;
-use super::local::Local;
-use super::metrics::Telemetry;
-use super::onward::Others;
-use crate::api::acl::Lifetime;
-use crate::api::admission::JobLimits;
-use crate::server::Server;
-use crate::state::State;
-use crate::state::Watch;
+use super::middleware::forward::Others;
+use super::node_api::Local;
+use super::v1::metrics::Telemetry;
 
 /// How a server stands to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,7 +105,7 @@ impl fmt::Debug for Context {
 
 impl Context {
     /// Access control, where it is on: here, or with any server of the cluster.
-    pub(super) fn acl(&self) -> Option<Acl> {
+    pub(crate) fn acl(&self) -> Option<Acl> {
         let is_on = || {
             self.server.as_ref().is_some_and(Server::has_acl)
                 || self.others.as_ref().is_some_and(|others| others.have_acl())
@@ -115,22 +114,22 @@ impl Context {
     }
 
     /// The servers, or why this agent cannot answer.
-    pub(super) fn server(&self) -> Result<&Server, HttpError> {
+    pub(crate) fn server(&self) -> Result<&Server, HttpError> {
         self.server.as_ref().ok_or_else(|| HttpError::not_here("server is not enabled"))
     }
 
     /// The watch on the state, or why this agent cannot answer.
-    pub(super) fn watch(&self) -> Result<&Watch, HttpError> {
+    pub(crate) fn watch(&self) -> Result<&Watch, HttpError> {
         self.watch.as_ref().ok_or_else(|| HttpError::not_here("server is not enabled"))
     }
 
     /// The current state.
-    pub(super) fn state(&self) -> Result<Arc<State>, HttpError> {
+    pub(crate) fn state(&self) -> Result<Arc<State>, HttpError> {
         self.watch().map(Watch::state)
     }
 
     /// The node, or why this agent cannot answer.
-    pub(super) fn local(&self) -> Result<&dyn Local, HttpError> {
+    pub(crate) fn local(&self) -> Result<&dyn Local, HttpError> {
         self.local.as_deref().ok_or_else(|| {
             HttpError::not_here(match &self.server {
                 Some(_) => "client is not enabled: name a node with `node_id`",

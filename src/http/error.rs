@@ -2,15 +2,15 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use stead_model::acl::Denied;
+use stead_server::ServerError;
+use stead_sys::error::{self, Kind};
 
-use super::onward::Unanswered;
-use crate::model::acl::Denied;
-use crate::server::ServerError;
-use crate::sys::report::{self, Kind};
+use super::middleware::forward::Unanswered;
 
 /// What is answered instead of what was asked for.
 #[derive(Debug)]
-pub(super) struct HttpError {
+pub(crate) struct HttpError {
     status: StatusCode,
     text: String,
     /// More than Nomad says.
@@ -34,7 +34,7 @@ impl HttpError {
 
     /// With the code of that kind. Nomad: what the servers refuse is 500 unless they said otherwise, so an
     /// invalid job is; what the HTTP layer itself refuses is 400 ([`HttpError::bad_request`]).
-    pub(super) fn of(kind: Kind, text: impl Into<String>) -> Self {
+    pub(crate) fn of(kind: Kind, text: impl Into<String>) -> Self {
         let status = match kind {
             Kind::Invalid | Kind::Conflict | Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             Kind::NotFound => StatusCode::NOT_FOUND,
@@ -45,7 +45,7 @@ impl HttpError {
     }
 
     /// With the code that says what it is, on routes that Nomad does not have.
-    pub(super) fn ours(kind: Kind, text: impl Into<String>) -> Self {
+    pub(crate) fn ours(kind: Kind, text: impl Into<String>) -> Self {
         let status = match kind {
             Kind::Invalid => StatusCode::BAD_REQUEST,
             Kind::NotFound => StatusCode::NOT_FOUND,
@@ -58,35 +58,35 @@ impl HttpError {
     }
 
     /// Whether who asked may not have it.
-    pub(super) fn is_denial(&self) -> bool {
+    pub(crate) fn is_denial(&self) -> bool {
         matches!(self.status, StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED)
     }
 
     /// What is said.
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
     /// 403, in the words that clients match.
-    pub(super) fn denied(denied: &Denied) -> Self {
+    pub(crate) fn denied(denied: &Denied) -> Self {
         let reason = Some(denied.to_string());
         Self { reason, ..Self::of(Kind::Denied, "Permission denied") }
     }
 
     /// What another agent answered instead.
-    pub(super) fn passed_on(status: StatusCode, headers: &HeaderMap, text: String) -> Self {
+    pub(crate) fn passed_on(status: StatusCode, headers: &HeaderMap, text: String) -> Self {
         let reason = headers.get(REASON).and_then(|reason| reason.to_str().ok());
         Self { status, text, reason: reason.map(str::to_owned) }
     }
 
     /// An error of another room, with its causes.
-    pub(super) fn from_error(kind: Kind, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::of(kind, report::chain(error))
+    pub(crate) fn from_error(kind: Kind, error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::of(kind, error::chain(error))
     }
 
     /// What the servers refuse to write. Nomad: 500, also when something is not there.
     #[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
-    pub(super) fn refused(error: ServerError) -> Self {
+    pub(crate) fn refused(error: ServerError) -> Self {
         match error.kind() {
             Kind::NotFound => Self::from_error(Kind::Internal, &error),
             kind => Self::from_error(kind, &error),
@@ -95,63 +95,63 @@ impl HttpError {
 
     /// That another agent did not answer.
     #[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
-    pub(super) fn unanswered(error: Unanswered) -> Self {
+    pub(crate) fn unanswered(error: Unanswered) -> Self {
         Self::from_error(Kind::Unavailable, &error)
     }
 
     /// The same text as 500.
-    pub(super) fn into_internal(self) -> Self {
+    pub(crate) fn into_internal(self) -> Self {
         Self { status: StatusCode::INTERNAL_SERVER_ERROR, ..self }
     }
 
     /// The same text as 404.
-    pub(super) fn into_missing(self) -> Self {
+    pub(crate) fn into_missing(self) -> Self {
         Self { status: StatusCode::NOT_FOUND, ..self }
     }
 
     /// 404 without a word, as a path that leads nowhere.
-    pub(super) fn nowhere() -> Self {
+    pub(crate) fn nowhere() -> Self {
         Self::new(StatusCode::NOT_FOUND, "")
     }
 
     /// 400: the request itself cannot be understood.
-    pub(super) fn bad_request(text: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, text)
     }
 
     /// 404 with a text.
-    pub(super) fn not_found(text: impl Into<String>) -> Self {
+    pub(crate) fn not_found(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, text)
     }
 
     /// 401: nobody said who asks.
-    pub(super) fn unauthorized() -> Self {
+    pub(crate) fn unauthorized() -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "Unauthorized")
     }
 
     /// 405, as Nomad says it.
-    pub(super) fn method() -> Self {
+    pub(crate) fn method() -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "Invalid method")
     }
 
     /// 415: it is not told in that form.
-    pub(super) fn unsupported(text: impl Into<String>) -> Self {
+    pub(crate) fn unsupported(text: impl Into<String>) -> Self {
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
     }
 
     /// 421: nothing was done, and another agent may know better. Said to agents only.
-    pub(super) fn misdirected(text: String, is_lost: bool) -> Self {
+    pub(crate) fn misdirected(text: String, is_lost: bool) -> Self {
         let reason = is_lost.then(|| LOST.to_owned());
         Self { reason, ..Self::new(StatusCode::MISDIRECTED_REQUEST, text) }
     }
 
     /// 501: a later version will.
-    pub(super) fn later(what: &str) -> Self {
+    pub(crate) fn later(what: &str) -> Self {
         Self::not_here(format!("{what}: not possible in this version"))
     }
 
     /// 501: this agent is no client, or no server.
-    pub(super) fn not_here(text: impl Into<String>) -> Self {
+    pub(crate) fn not_here(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, text)
     }
 }

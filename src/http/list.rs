@@ -1,23 +1,23 @@
 //! ◆ Lists: filter, order, pages.
 
 use serde_json::Value;
+use stead_api::filter::{Filter, Shape};
 
 use super::error::HttpError;
 use super::query::Query;
-use crate::api::filter::{Filter, Shape};
 
 /// A page of a list and where the next begins.
 #[derive(Debug)]
-pub(super) struct Page<N> {
+pub(crate) struct Page<N> {
     /// The rows.
-    pub(super) rows: Vec<N>,
+    pub(crate) rows: Vec<N>,
     /// The key of the first row that is not in it.
-    pub(super) next: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
 /// Filters, turns around and cuts `rows`, which come in ascending order, each with its key.
 /// Keys are what `next_token` names; they are compared as text. `whole` is what a filter sees of a row.
-pub(super) fn page<N>(
+pub(crate) fn page<N>(
     query: &Query,
     rows: Vec<(String, N)>,
     whole: impl Fn(&N) -> Value,
@@ -56,7 +56,7 @@ fn place(key: &str) -> (u64, &str) {
 }
 
 /// The rows that match a filter expression.
-pub(super) fn filtered<N>(
+pub(crate) fn filtered<N>(
     text: &str,
     rows: Vec<(String, N)>,
     whole: impl Fn(&N) -> Value,

@@ -2,35 +2,36 @@
 
 use std::time::Duration;
 
+use stead_api::duration;
+use stead_model::acl::{Access, Right, Secret};
+
 use super::error::HttpError;
-use super::rights::Seen;
-use crate::api::duration;
-use crate::model::acl::{Access, Right, Secret};
+use super::middleware::permissions::Seen;
 
 /// The longest a blocking query waits, and what it waits unless told otherwise.
 const MAX_WAIT: Duration = Duration::from_mins(5);
 
 /// A request's parameters.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Query {
+pub(crate) struct Query {
     pairs: Vec<(String, String)>,
     asker: Asker,
 }
 
 /// Who asks. Before somebody looked it is one who may do nothing.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Asker {
+pub(crate) struct Asker {
     /// What that one may do.
-    pub(super) access: Access,
+    pub(crate) access: Access,
     /// What lets that one see a row of the answer.
-    pub(super) seen: Seen,
+    pub(crate) seen: Seen,
     /// What that one showed; empty for nothing.
-    pub(super) token: Secret,
+    pub(crate) token: Secret,
 }
 
 impl Query {
     /// Reads the text after `?`.
-    pub(super) fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             (unescape(key), unescape(value))
@@ -39,32 +40,32 @@ impl Query {
     }
 
     /// The same, asked by somebody.
-    pub(super) fn by(self, asker: Asker) -> Self {
+    pub(crate) fn by(self, asker: Asker) -> Self {
         Self { asker, ..self }
     }
 
     /// Who asks.
-    pub(super) fn asker(&self) -> &Asker {
+    pub(crate) fn asker(&self) -> &Asker {
         &self.asker
     }
 
     /// Whether who asks may do that too.
-    pub(super) fn allows(&self, right: Right<'_>) -> bool {
+    pub(crate) fn allows(&self, right: Right<'_>) -> bool {
         self.asker.access.allows(right)
     }
 
     /// Refuses unless who asks may do that too.
-    pub(super) fn allow(&self, right: Right<'_>) -> Result<(), HttpError> {
+    pub(crate) fn allow(&self, right: Right<'_>) -> Result<(), HttpError> {
         self.asker.access.check(right).map_err(|denied| HttpError::denied(&denied))
     }
 
     /// Whether who asks may see what is in `namespace`.
-    pub(super) fn sees(&self, namespace: &str) -> bool {
+    pub(crate) fn sees(&self, namespace: &str) -> bool {
         self.allows(self.asker.seen.right(namespace))
     }
 
     /// Every value of a parameter that may come more than once.
-    pub(super) fn all(&self, key: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn all(&self, key: &str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(known, _)| known == key).map(|(_, value)| value.as_str())
     }
 
@@ -74,32 +75,32 @@ impl Query {
     }
 
     /// A parameter; empty when it is not there.
-    pub(super) fn text(&self, key: &str) -> &str {
+    pub(crate) fn text(&self, key: &str) -> &str {
         self.first(key).unwrap_or_default()
     }
 
     /// A parameter that was given and is not empty.
-    pub(super) fn given(&self, key: &str) -> Option<&str> {
+    pub(crate) fn given(&self, key: &str) -> Option<&str> {
         self.first(key).filter(|value| !value.is_empty())
     }
 
     /// The namespace; `default` unless given.
-    pub(super) fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         self.given("namespace").unwrap_or("default")
     }
 
     /// Whether `namespace` is one that was asked for; `*` asks for all.
-    pub(super) fn names(&self, namespace: &str) -> bool {
+    pub(crate) fn names(&self, namespace: &str) -> bool {
         self.namespace() == "*" || self.namespace() == namespace
     }
 
     /// Whether `namespace` is one that was asked for by somebody who may see what is in it.
-    pub(super) fn wants_namespace(&self, namespace: &str) -> bool {
+    pub(crate) fn wants_namespace(&self, namespace: &str) -> bool {
         self.names(namespace) && self.sees(namespace)
     }
 
     /// A flag that is true when it is there without a value, or with a true one.
-    pub(super) fn flag(&self, key: &str, default: bool) -> Result<bool, HttpError> {
+    pub(crate) fn flag(&self, key: &str, default: bool) -> Result<bool, HttpError> {
         let Some(value) = self.first(key) else { return Ok(default) };
         match value {
             "" => Ok(true),
@@ -112,7 +113,7 @@ impl Query {
     }
 
     /// A whole number.
-    pub(super) fn number(&self, key: &str) -> Result<Option<i64>, HttpError> {
+    pub(crate) fn number(&self, key: &str) -> Result<Option<i64>, HttpError> {
         self.given(key)
             .map(|text| {
                 text.parse().map_err(|_| {
@@ -125,7 +126,7 @@ impl Query {
     }
 
     /// From which index on an answer is wanted, and how long it is waited for.
-    pub(super) fn wait(&self) -> Result<(u64, Duration), HttpError> {
+    pub(crate) fn wait(&self) -> Result<(u64, Duration), HttpError> {
         let index = match self.given("index") {
             None => 0,
             Some(text) => text.parse().map_err(|_| HttpError::bad_request("Invalid index"))?,
@@ -142,7 +143,7 @@ impl Query {
     }
 
     /// Whether the parameters that every read takes can be read.
-    pub(super) fn check(&self) -> Result<(), HttpError> {
+    pub(crate) fn check(&self) -> Result<(), HttpError> {
         if self.flag("stale", false).is_err() {
             let text = "Expect `true` or `false` for `stale` query string parameter";
             return Err(HttpError::bad_request(text));
@@ -155,13 +156,13 @@ impl Query {
     }
 
     /// Whether JSON is indented.
-    pub(super) fn is_pretty(&self) -> bool {
+    pub(crate) fn is_pretty(&self) -> bool {
         self.first("pretty").is_some_and(|value| value != "0")
     }
 }
 
 /// Undoes percent-encoding and `+`; what is not well formed stays as it is.
-pub(super) fn unescape(text: &str) -> String {
+pub(crate) fn unescape(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;

@@ -10,15 +10,15 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use stead_sys::clock;
+use stead_sys::open_files::{Spare, lacks_descriptors};
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tower::ServiceExt as _;
 
-use super::caller::Caller;
-use super::guests::{Answer, Guests, Patience, Requests};
-use crate::sys::clock;
-use crate::sys::open_files::{Spare, lacks_descriptors};
-use crate::sys::tasks::{Stop, Tasks};
+use super::middleware::conn_limit::{Answer, Guests, Patience, Requests};
+use super::middleware::peer_cred::Caller;
 
 /// How long answers that are being given at the end have to end too.
 const GRACE: Duration = Duration::from_secs(2);
@@ -42,10 +42,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Compress only what is whole: a stream that is held back to be compressed is no stream.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct WholeAnswers;
+pub(crate) struct WholeAnswers;
 
 impl tower_http::compression::Predicate for WholeAnswers {
-    fn should_compress<B>(&self, response: &http::Response<B>) -> bool
+    fn should_compress<B>(&self, response: &axum::http::Response<B>) -> bool
     where
         B: axum::body::HttpBody,
     {

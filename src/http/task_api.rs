@@ -13,18 +13,18 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderName, HeaderValue, Method, Request};
 use axum::response::{IntoResponse as _, Response};
+use stead_sys::error::Kind;
+use stead_sys::task_socket::TaskSocket;
+use stead_sys::tasks::Tasks;
 use tokio::sync::mpsc;
 use tower::ServiceExt as _;
 
-use super::admission::token;
 use super::error::HttpError;
+use super::middleware::auth::token;
 use super::serve::serve;
-use crate::client::workload::socket::TaskSocket;
-use crate::sys::report::Kind;
-use crate::sys::tasks::Tasks;
 
 /// Says that a task asks; it goes with the request to whoever answers. Somebody else who says so only gets less.
-pub(super) const MARK: HeaderName = HeaderName::from_static("x-stead-task");
+pub(crate) const MARK: HeaderName = HeaderName::from_static("x-stead-task");
 
 /// Answers tasks, each on a socket of its own, until the owner of `tasks` stops.
 pub async fn serve_tasks(routes: Router, mut sockets: mpsc::Receiver<TaskSocket>, tasks: Tasks) {

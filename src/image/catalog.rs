@@ -13,54 +13,54 @@ use super::digest::Digest;
 
 /// An image whose layers are all in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Record {
+pub(crate) struct Record {
     /// The digest of the configuration.
-    pub(super) id: Digest,
-    pub(super) config: Arc<ImageConfig>,
+    pub(crate) id: Digest,
+    pub(crate) config: Arc<ImageConfig>,
     /// Lowest first.
-    pub(super) layers: Vec<Layer>,
+    pub(crate) layers: Vec<Layer>,
     /// It came in an archive that somebody loaded: nobody could fetch it again.
-    pub(super) loaded: bool,
+    pub(crate) loaded: bool,
 }
 
 /// A layer of an image and its uncompressed length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Layer {
-    pub(super) diff_id: Digest,
-    pub(super) size: u64,
+pub(crate) struct Layer {
+    pub(crate) diff_id: Digest,
+    pub(crate) size: u64,
 }
 
 impl Record {
-    pub(super) fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.layers.iter().map(|layer| layer.size).sum()
     }
 }
 
 /// What a name leads to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Target {
-    pub(super) image: Digest,
+pub(crate) struct Target {
+    pub(crate) image: Digest,
     /// The manifest it was pulled by, to see whether a registry has another one today.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) manifest: Option<Digest>,
+    pub(crate) manifest: Option<Digest>,
 }
 
 /// Why an image stays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kept {
+pub(crate) enum Kept {
     Unknown,
     InUse,
 }
 
 /// Something to delete: the image's record and the layers nobody else has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Removal {
-    pub(super) images: Vec<Digest>,
-    pub(super) layers: Vec<Layer>,
+pub(crate) struct Removal {
+    pub(crate) images: Vec<Digest>,
+    pub(crate) layers: Vec<Layer>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Catalog {
+pub(crate) struct Catalog {
     images: BTreeMap<Digest, Arc<Record>>,
     names: BTreeMap<String, Target>,
     /// Layers on disk, also those of no image.
@@ -74,23 +74,23 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub(super) fn image(&self, id: &Digest) -> Option<&Arc<Record>> {
+    pub(crate) fn image(&self, id: &Digest) -> Option<&Arc<Record>> {
         self.images.get(id)
     }
 
-    pub(super) fn images(&self) -> impl Iterator<Item = &Arc<Record>> {
+    pub(crate) fn images(&self) -> impl Iterator<Item = &Arc<Record>> {
         self.images.values()
     }
 
-    pub(super) fn name(&self, name: &str) -> Option<&Target> {
+    pub(crate) fn name(&self, name: &str) -> Option<&Target> {
         self.names.get(name)
     }
 
-    pub(super) fn names(&self) -> &BTreeMap<String, Target> {
+    pub(crate) fn names(&self) -> &BTreeMap<String, Target> {
         &self.names
     }
 
-    pub(super) fn names_of(&self, id: &Digest) -> Vec<String> {
+    pub(crate) fn names_of(&self, id: &Digest) -> Vec<String> {
         self.names
             .iter()
             .filter(|(_, target)| target.image == *id)
@@ -98,35 +98,35 @@ impl Catalog {
             .collect()
     }
 
-    pub(super) fn is_pinned(&self, id: &Digest) -> bool {
+    pub(crate) fn is_pinned(&self, id: &Digest) -> bool {
         self.pinned.contains_key(id)
     }
 
     /// The length of a layer that is on disk.
-    pub(super) fn layer(&self, diff_id: &Digest) -> Option<u64> {
+    pub(crate) fn layer(&self, diff_id: &Digest) -> Option<u64> {
         self.layers.get(diff_id).copied()
     }
 
     /// Whether an image in the catalog has the layer; its bytes are then known to have reached the disk.
-    pub(super) fn is_durable(&self, diff_id: &Digest) -> bool {
+    pub(crate) fn is_durable(&self, diff_id: &Digest) -> bool {
         self.images
             .values()
             .any(|record| record.layers.iter().any(|layer| layer.diff_id == *diff_id))
     }
 
-    pub(super) fn add_layer(&mut self, layer: Layer) {
+    pub(crate) fn add_layer(&mut self, layer: Layer) {
         self.layers.insert(layer.diff_id, layer.size);
     }
 
     /// Forgets a layer that turned out not to be on disk, and the images that had it.
-    pub(super) fn lose_layers(&mut self, lost: &BTreeSet<Digest>) {
+    pub(crate) fn lose_layers(&mut self, lost: &BTreeSet<Digest>) {
         self.layers.retain(|diff_id, _| !lost.contains(diff_id));
         self.images
             .retain(|_, record| !record.layers.iter().any(|layer| lost.contains(&layer.diff_id)));
         self.names.retain(|_, target| self.images.contains_key(&target.image));
     }
 
-    pub(super) fn add_image(&mut self, record: Arc<Record>, now_ms: u64) {
+    pub(crate) fn add_image(&mut self, record: Arc<Record>, now_ms: u64) {
         for layer in &record.layers {
             self.add_layer(*layer);
         }
@@ -135,22 +135,22 @@ impl Catalog {
     }
 
     /// Lets `name` lead to an image. What it led to before keeps its other names, or becomes nameless.
-    pub(super) fn set_name(&mut self, name: String, target: Target) {
+    pub(crate) fn set_name(&mut self, name: String, target: Target) {
         self.names.insert(name, target);
     }
 
-    pub(super) fn pin(&mut self, id: Digest, now_ms: u64) {
+    pub(crate) fn pin(&mut self, id: Digest, now_ms: u64) {
         *self.pinned.entry(id).or_default() += 1;
         self.used_ms.insert(id, now_ms);
     }
 
-    pub(super) fn unpin(&mut self, id: &Digest, now_ms: u64) {
+    pub(crate) fn unpin(&mut self, id: &Digest, now_ms: u64) {
         unpin(&mut self.pinned, id);
         self.used_ms.insert(*id, now_ms);
     }
 
     /// Notes that a task runs the image. One that was loaded by hand stays until it is removed by hand.
-    pub(super) fn note_task(&mut self, id: Digest) {
+    pub(crate) fn note_task(&mut self, id: Digest) {
         if self.images.get(&id).is_some_and(|record| !record.loaded) {
             self.of_tasks.insert(id);
         }
@@ -158,7 +158,7 @@ impl Catalog {
 
     /// Takes away every image that tasks have run and that nobody has used for `delay_ms`. Says when the next is due,
     /// as long as nobody uses it before.
-    pub(super) fn collect_spent(&mut self, now_ms: u64, delay_ms: u64) -> (Removal, Option<u64>) {
+    pub(crate) fn collect_spent(&mut self, now_ms: u64, delay_ms: u64) -> (Removal, Option<u64>) {
         let due =
             |id: &Digest| self.used_ms.get(id).map_or(0, |used| used.saturating_add(delay_ms));
         let unused = self.of_tasks.iter().filter(|id| !self.is_pinned(id));
@@ -170,20 +170,20 @@ impl Catalog {
         (self.remove_all(&spent.into_iter().collect()), next)
     }
 
-    pub(super) fn pin_layers(&mut self, diff_ids: &[Digest]) {
+    pub(crate) fn pin_layers(&mut self, diff_ids: &[Digest]) {
         for diff_id in diff_ids {
             *self.pinned_layers.entry(*diff_id).or_default() += 1;
         }
     }
 
-    pub(super) fn unpin_layers(&mut self, diff_ids: &[Digest]) {
+    pub(crate) fn unpin_layers(&mut self, diff_ids: &[Digest]) {
         for diff_id in diff_ids {
             unpin(&mut self.pinned_layers, diff_id);
         }
     }
 
     /// Takes a name away. The image goes with its last name, unless it is in use: then nothing changes.
-    pub(super) fn remove_name(&mut self, name: &str) -> Result<Removal, Kept> {
+    pub(crate) fn remove_name(&mut self, name: &str) -> Result<Removal, Kept> {
         let target = *self.names.get(name).ok_or(Kept::Unknown)?;
         if self.names_of(&target.image).len() > 1 {
             self.names.remove(name);
@@ -193,7 +193,7 @@ impl Catalog {
     }
 
     /// Takes an image and all its names away, unless it is in use.
-    pub(super) fn remove_image(&mut self, id: &Digest) -> Result<Removal, Kept> {
+    pub(crate) fn remove_image(&mut self, id: &Digest) -> Result<Removal, Kept> {
         if !self.images.contains_key(id) {
             return Err(Kept::Unknown);
         }
@@ -205,7 +205,7 @@ impl Catalog {
 
     /// Takes away every image that is neither pinned, nor in `in_use`, nor used at or after `since_ms`, and every
     /// layer that then nobody has.
-    pub(super) fn collect(&mut self, in_use: &BTreeSet<Digest>, since_ms: u64) -> Removal {
+    pub(crate) fn collect(&mut self, in_use: &BTreeSet<Digest>, since_ms: u64) -> Removal {
         let idle = |id: &Digest| self.used_ms.get(id).is_none_or(|used| *used < since_ms);
         let victims = self
             .images

@@ -30,9 +30,9 @@ pub struct ImageConfig {
 
 /// The configuration of an image and the digests of its uncompressed layers, lowest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Config {
-    pub(super) image: ImageConfig,
-    pub(super) diff_ids: Vec<Digest>,
+pub(crate) struct Config {
+    pub(crate) image: ImageConfig,
+    pub(crate) diff_ids: Vec<Digest>,
 }
 
 #[derive(Deserialize)]
@@ -116,7 +116,7 @@ where
 
 impl Config {
     /// Reads the bytes of an image configuration.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, serde_json::Error> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         let raw: Raw = serde_json::from_slice(bytes)?;
         let process = raw.config.unwrap_or_default();
         Ok(Self {

@@ -102,33 +102,33 @@ impl fmt::Debug for Digest {
 }
 
 /// Passes a stream through and remembers its digest and length.
-pub(super) struct Hashing<R> {
+pub(crate) struct Hashing<R> {
     reader: R,
     hash: Sha256,
     bytes: u64,
 }
 
 impl<R: Read> Hashing<R> {
-    pub(super) fn new(reader: R) -> Self {
+    pub(crate) fn new(reader: R) -> Self {
         Self { reader, hash: Sha256::new(), bytes: 0 }
     }
 
-    pub(super) fn get_ref(&self) -> &R {
+    pub(crate) fn get_ref(&self) -> &R {
         &self.reader
     }
 
     /// The reader, for what need not be counted.
-    pub(super) fn get_mut(&mut self) -> &mut R {
+    pub(crate) fn get_mut(&mut self) -> &mut R {
         &mut self.reader
     }
 
     /// How many bytes have passed.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// The digest of what has passed.
-    pub(super) fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         Digest(self.hash.clone().finalize().into())
     }
 }

@@ -22,19 +22,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use stead_sys::fs::{hold, write_atomic};
+use stead_sys::remove_tree;
 
 use super::catalog::{Layer, Record, Target};
 use super::config::Config;
 use super::digest::Digest;
 use super::error::ImageError;
-use crate::sys::fs::{hold, write_atomic};
-use crate::sys::tree;
 
 const FORMAT: u32 = 1;
 
 /// The directory of a store.
 #[derive(Debug)]
-pub(super) struct Disk {
+pub(crate) struct Disk {
     root: PathBuf,
     /// Locked as long as it is open.
     _lock: File,
@@ -42,11 +42,11 @@ pub(super) struct Disk {
 
 /// What was found in it.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
-    pub(super) records: Vec<Arc<Record>>,
-    pub(super) names: BTreeMap<String, Target>,
+pub(crate) struct Contents {
+    pub(crate) records: Vec<Arc<Record>>,
+    pub(crate) names: BTreeMap<String, Target>,
     /// Layers of no image that are whole.
-    pub(super) loose: Vec<Layer>,
+    pub(crate) loose: Vec<Layer>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,13 +73,13 @@ struct LayerFile {
 
 /// A temporary directory in the store, removed with everything in it when dropped.
 #[derive(Debug)]
-pub(super) struct Scratch {
+pub(crate) struct Scratch {
     path: PathBuf,
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if let Err(error) = tree::remove(&self.path) {
+        if let Err(error) = remove_tree::remove(&self.path) {
             tracing::warn!(path = %self.path.display(), %error, "temporary directory of the image store is left; the next start removes it");
         }
     }
@@ -99,7 +99,7 @@ fn make_dir(path: &Path, mode: u32) -> Result<(), ImageError> {
 
 impl Disk {
     /// Opens the store, or makes it. One process at a time.
-    pub(super) fn open(root: &Path) -> Result<Self, ImageError> {
+    pub(crate) fn open(root: &Path) -> Result<Self, ImageError> {
         if let Some(parent) = root.parent() {
             fs::create_dir_all(parent).map_err(failed("make", parent))?;
         }
@@ -114,15 +114,15 @@ impl Disk {
         Ok(Self { root: root.to_owned(), _lock: lock })
     }
 
-    pub(super) fn layer(&self, diff_id: &Digest) -> PathBuf {
+    pub(crate) fn layer(&self, diff_id: &Digest) -> PathBuf {
         self.root.join("layers").join(diff_id.hex()).join("diff")
     }
 
-    pub(super) fn empty_layer(&self) -> PathBuf {
+    pub(crate) fn empty_layer(&self) -> PathBuf {
         self.root.join("empty")
     }
 
-    pub(super) fn tmp(&self) -> PathBuf {
+    pub(crate) fn tmp(&self) -> PathBuf {
         self.root.join("tmp")
     }
 
@@ -131,7 +131,7 @@ impl Disk {
     }
 
     /// Reads everything, leaving out what is damaged, and removes what a crash has left.
-    pub(super) fn load(&self) -> Result<Contents, ImageError> {
+    pub(crate) fn load(&self) -> Result<Contents, ImageError> {
         let mut contents = Contents::default();
         let mut on_disk = self.layers_on_disk()?;
         for path in listed(&self.root.join("images"))? {
@@ -198,9 +198,10 @@ impl Disk {
     }
 
     /// Removes paths of `tmp`. Blocking, perhaps for long.
-    pub(super) fn sweep(leftovers: Vec<PathBuf>) {
+    pub(crate) fn sweep(leftovers: Vec<PathBuf>) {
         for path in leftovers {
-            let removed = if path.is_dir() { tree::remove(&path) } else { fs::remove_file(&path) };
+            let removed =
+                if path.is_dir() { remove_tree::remove(&path) } else { fs::remove_file(&path) };
             if let Err(error) = removed {
                 tracing::warn!(path = %path.display(), %error, "leftover of the image store cannot be removed");
             }
@@ -208,37 +209,37 @@ impl Disk {
     }
 
     /// What an earlier process has left in `tmp`.
-    pub(super) fn leftovers(&self) -> Result<Vec<PathBuf>, ImageError> {
+    pub(crate) fn leftovers(&self) -> Result<Vec<PathBuf>, ImageError> {
         listed(&self.tmp())
     }
 
     /// A new, empty temporary directory.
-    pub(super) fn scratch(&self) -> Result<Scratch, ImageError> {
-        let path = self.tmp().join(crate::sys::ids::uuid());
+    pub(crate) fn scratch(&self) -> Result<Scratch, ImageError> {
+        let path = self.tmp().join(stead_sys::ids::uuid());
         make_dir(&path, 0o700)?;
         Ok(Scratch { path })
     }
 
     /// Moves a directory of `layers` out of sight, in one step.
     fn discard(&self, path: &Path) -> Result<PathBuf, ImageError> {
-        let to = self.tmp().join(crate::sys::ids::uuid());
+        let to = self.tmp().join(stead_sys::ids::uuid());
         fs::rename(path, &to).map_err(failed("remove", path))?;
         Ok(to)
     }
 
     /// Takes a layer out of the store. Its files are then where the result says, for [`Disk::sweep`].
-    pub(super) fn remove_layer(&self, diff_id: &Digest) -> Result<PathBuf, ImageError> {
+    pub(crate) fn remove_layer(&self, diff_id: &Digest) -> Result<PathBuf, ImageError> {
         self.discard(&self.root.join("layers").join(diff_id.hex()))
     }
 
     /// Takes an image out of the store; its layers stay.
-    pub(super) fn remove_image(&self, id: &Digest) -> Result<(), ImageError> {
+    pub(crate) fn remove_image(&self, id: &Digest) -> Result<(), ImageError> {
         let path = self.image(id);
         fs::remove_file(&path).map_err(failed("remove", &path))
     }
 
     /// Makes the finished layer of a [`Staged`] one of the store's, unless it has it already.
-    pub(super) fn publish_layer(&self, staged: &Staged, layer: &Layer) -> Result<(), ImageError> {
+    pub(crate) fn publish_layer(&self, staged: &Staged, layer: &Layer) -> Result<(), ImageError> {
         let json = to_json(&LayerFile { format: FORMAT, size: layer.size });
         let from = staged.scratch.path.join("layer");
         let path = from.join("layer.json");
@@ -253,13 +254,13 @@ impl Disk {
     }
 
     /// Waits until everything written so far is on the disk.
-    pub(super) fn sync(&self) -> Result<(), ImageError> {
+    pub(crate) fn sync(&self) -> Result<(), ImageError> {
         File::open(&self.root)
             .and_then(|root| nix::unistd::syncfs(root).map_err(Into::into))
             .map_err(failed("sync", &self.root))
     }
 
-    pub(super) fn write_image(&self, record: &Record, config: &str) -> Result<(), ImageError> {
+    pub(crate) fn write_image(&self, record: &Record, config: &str) -> Result<(), ImageError> {
         let file = ImageFile {
             format: FORMAT,
             config: config.to_owned(),
@@ -270,7 +271,7 @@ impl Disk {
         write_atomic(&path, &to_json(&file), 0o600).map_err(failed("write", &path))
     }
 
-    pub(super) fn write_names(&self, names: &BTreeMap<String, Target>) -> Result<(), ImageError> {
+    pub(crate) fn write_names(&self, names: &BTreeMap<String, Target>) -> Result<(), ImageError> {
         let path = self.root.join("names.json");
         let file = NamesFile { format: FORMAT, names: names.clone() };
         write_atomic(&path, &to_json(&file), 0o600).map_err(failed("write", &path))
@@ -279,14 +280,14 @@ impl Disk {
 
 /// A layer in the making.
 #[derive(Debug)]
-pub(super) struct Staged {
+pub(crate) struct Staged {
     scratch: Scratch,
-    pub(super) root: File,
-    pub(super) discard: File,
+    pub(crate) root: File,
+    pub(crate) discard: File,
 }
 
 impl Staged {
-    pub(super) fn new(scratch: Scratch) -> Result<Self, ImageError> {
+    pub(crate) fn new(scratch: Scratch) -> Result<Self, ImageError> {
         let (layer, discard) = (scratch.path.join("layer"), scratch.path.join("discard"));
         make_dir(&layer, 0o700)?;
         let root = layer.join("diff");

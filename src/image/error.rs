@@ -3,12 +3,13 @@
 use std::io;
 use std::path::PathBuf;
 
+use stead_sys::error::Kind;
+
 use super::digest::Digest;
 use super::layers::LayerError;
 use super::local::LocalError;
 use super::manifest::ManifestError;
 use super::registry::RegistryError;
-use crate::sys::report::Kind;
 
 /// Why an image is not in the store, or not out of it. `image` is the reference as people would write it in full.
 #[derive(Debug, thiserror::Error)]

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use serde::Deserialize;
+use stead_sys::fs::open_beneath;
 
 use super::digest::Digest;
 use super::manifest::{Descriptor, Manifest, ManifestError, Platform};
 use super::upload::nameless;
-use crate::sys::fs::open_beneath;
-use crate::sys::tar::{Entries, Kind, TarError};
+use crate::tar::{Entries, Kind, TarError};
 
 /// Longer JSON than any manifest or configuration is.
-pub(super) const MAX_JSON: u64 = 8 << 20;
+pub(crate) const MAX_JSON: u64 = 8 << 20;
 
 /// More files than an archive of images has.
 const MAX_FILES: usize = 100_000;
@@ -61,10 +61,10 @@ pub enum LocalError {
 
 /// A run of bytes in a file.
 #[derive(Debug, Clone)]
-pub(super) struct Piece {
+pub(crate) struct Piece {
     file: Arc<File>,
     offset: u64,
-    pub(super) length: u64,
+    pub(crate) length: u64,
 }
 
 impl Read for Piece {
@@ -82,25 +82,25 @@ impl Read for Piece {
 
 /// An image found in files. Nothing of it is verified but the manifest.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(crate) struct Found {
     /// What the files call it, in full or only a tag.
-    pub(super) names: Vec<String>,
-    pub(super) manifest: Option<Digest>,
-    pub(super) config: Vec<u8>,
+    pub(crate) names: Vec<String>,
+    pub(crate) manifest: Option<Digest>,
+    pub(crate) config: Vec<u8>,
     /// Lowest first, each with the digest its manifest states, where it has one.
-    pub(super) layers: Vec<(Option<Digest>, Piece)>,
+    pub(crate) layers: Vec<(Option<Digest>, Piece)>,
 }
 
 /// Where the files are.
 #[derive(Debug)]
-pub(super) enum Tree {
+pub(crate) enum Tree {
     Directory(File),
     Archive { file: Arc<File>, index: BTreeMap<Vec<u8>, Member> },
 }
 
 /// A file in an archive.
 #[derive(Debug)]
-pub(super) enum Member {
+pub(crate) enum Member {
     Data { offset: u64, length: u64 },
     Link(Vec<u8>),
 }
@@ -118,7 +118,7 @@ struct Saved {
 impl Tree {
     /// Opens a layout directory or a tar archive. A compressed archive is first written out to `scratch`, a directory,
     /// as far as `most` bytes. Blocking.
-    pub(super) fn open(path: &Path, scratch: &Path, most: u64) -> Result<Self, LocalError> {
+    pub(crate) fn open(path: &Path, scratch: &Path, most: u64) -> Result<Self, LocalError> {
         let open = |error| LocalError::Open(path.to_owned(), error);
         let metadata = std::fs::metadata(path).map_err(open)?;
         if metadata.is_dir() {
@@ -131,7 +131,7 @@ impl Tree {
     }
 
     /// The same for a tar archive that is open.
-    pub(super) fn archive(mut file: File, scratch: &Path, most: u64) -> Result<Self, LocalError> {
+    pub(crate) fn archive(mut file: File, scratch: &Path, most: u64) -> Result<Self, LocalError> {
         file.seek(SeekFrom::Start(0)).map_err(LocalError::Unpack)?;
         if let Some(plain) = decompressed(&file, scratch, most).map_err(LocalError::Unpack)? {
             file = plain;
@@ -141,7 +141,7 @@ impl Tree {
     }
 
     /// Every image the files hold for a platform.
-    pub(super) fn images(&self, platform: &Platform) -> Result<Vec<Found>, LocalError> {
+    pub(crate) fn images(&self, platform: &Platform) -> Result<Vec<Found>, LocalError> {
         // `docker save` of today writes both; its own form has the names in full.
         if self.piece("manifest.json").is_ok() {
             return self.saved()?.iter().map(|saved| self.read_saved(saved)).collect();
@@ -155,7 +155,7 @@ impl Tree {
     }
 
     /// The image called `tag` in an OCI layout, or its only one.
-    pub(super) fn oci_image(
+    pub(crate) fn oci_image(
         &self,
         tag: Option<&str>,
         platform: &Platform,
@@ -180,7 +180,7 @@ impl Tree {
     }
 
     /// The image called `name` in what `docker save` wrote, or its only one.
-    pub(super) fn docker_image(
+    pub(crate) fn docker_image(
         &self,
         name: Option<&str>,
         platform: &Platform,

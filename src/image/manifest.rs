@@ -4,13 +4,13 @@ use serde::Deserialize;
 
 use super::digest::Digest;
 
-pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-pub(super) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-pub(super) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
-pub(super) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
+pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
+pub(crate) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 
 /// What a registry is asked for.
-pub(super) const ACCEPTED: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
+pub(crate) const ACCEPTED: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
 
 /// More layers than any builder writes, and as many as overlayfs is asked to stack.
 const MAX_LAYERS: usize = 127;
@@ -18,16 +18,16 @@ const MAX_LAYERS: usize = 127;
 /// Where a content is: its digest, and its length in bytes as the manifest claims.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Descriptor {
+pub(crate) struct Descriptor {
     #[serde(default)]
-    pub(super) media_type: String,
-    pub(super) digest: Digest,
+    pub(crate) media_type: String,
+    pub(crate) digest: Digest,
     #[serde(default)]
-    pub(super) size: u64,
+    pub(crate) size: u64,
     #[serde(default)]
-    pub(super) platform: Option<Platform>,
+    pub(crate) platform: Option<Platform>,
     #[serde(default, deserialize_with = "null_is_empty")]
-    pub(super) annotations: std::collections::BTreeMap<String, String>,
+    pub(crate) annotations: std::collections::BTreeMap<String, String>,
 }
 
 /// What an image was built for: `linux/arm64/v8`.
@@ -68,7 +68,7 @@ impl std::str::FromStr for Platform {
 
 /// A manifest in the two shapes it can have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Manifest {
+pub(crate) enum Manifest {
     Image { config: Descriptor, layers: Vec<Descriptor> },
     Index(Vec<Descriptor>),
 }
@@ -114,7 +114,7 @@ where
 
 impl Manifest {
     /// Reads the bytes of a manifest.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
         let raw: Raw = serde_json::from_slice(bytes).map_err(ManifestError::Json)?;
         if raw.schema_version == Some(1) {
             return Err(ManifestError::Schema1);
@@ -183,7 +183,7 @@ impl Platform {
     }
 
     /// The entry of an index that runs best on this platform; the first of equals.
-    pub(super) fn choose<'a>(
+    pub(crate) fn choose<'a>(
         &self,
         entries: &'a [Descriptor],
     ) -> Result<&'a Descriptor, ManifestError> {

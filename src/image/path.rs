@@ -9,7 +9,7 @@ const OPAQUE: &[u8] = b".wh..wh..opq";
 
 /// What a path in a layer means.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Place<'a> {
+pub(crate) enum Place<'a> {
     /// The layer's root itself.
     Root,
     /// `name` in the directory `parent`, which is relative and may be empty.
@@ -59,7 +59,7 @@ fn parts(path: &[u8]) -> Result<Vec<&OsStr>, PathFault> {
 
 impl<'a> Place<'a> {
     /// Where an entry of a layer belongs.
-    pub(super) fn of(path: &'a [u8]) -> Result<Self, PathFault> {
+    pub(crate) fn of(path: &'a [u8]) -> Result<Self, PathFault> {
         let parts = parts(path)?;
         let Some((name, parents)) = parts.split_last() else { return Ok(Self::Root) };
         if parents.iter().any(|part| part.as_bytes().starts_with(WHITEOUT)) {
@@ -86,7 +86,7 @@ impl<'a> Place<'a> {
     }
 
     /// The target of a hard link: a path in the same layer.
-    pub(super) fn link_target(path: &'a [u8]) -> Result<(PathBuf, &'a OsStr), PathFault> {
+    pub(crate) fn link_target(path: &'a [u8]) -> Result<(PathBuf, &'a OsStr), PathFault> {
         let parts = parts(path)?;
         let (name, parents) = parts.split_last().ok_or(PathFault::Empty)?;
         Ok((parents.iter().collect(), name))

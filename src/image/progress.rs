@@ -34,7 +34,7 @@ impl Progress {
         Self(Some(Arc::new(listener)))
     }
 
-    pub(super) fn tell(&self, event: Event) {
+    pub(crate) fn tell(&self, event: Event) {
         if let Some(listener) = &self.0 {
             listener(event);
         }

@@ -33,7 +33,7 @@ const WAITING_CHUNKS: usize = 32;
 const LAYERS_AHEAD: usize = 3;
 
 /// Files that hold images.
-pub(super) enum Files {
+pub(crate) enum Files {
     Path(PathBuf),
     /// An archive that was received.
     Received(File),
@@ -55,7 +55,7 @@ enum Source {
 }
 
 /// Fetches what the request leads to now.
-pub(super) async fn pull(
+pub(crate) async fn pull(
     inner: &Arc<Inner>,
     request: &Request,
     progress: &Progress,
@@ -83,7 +83,7 @@ pub(super) async fn pull(
 }
 
 /// Takes every image of an archive or a layout directory.
-pub(super) async fn load(
+pub(crate) async fn load(
     store: &Store,
     files: Files,
     name: Option<&Reference>,

@@ -336,7 +336,7 @@ mod tests {
             ("docker-archive:", "path ``"),
         ] {
             let error = written.parse::<Reference>().unwrap_err();
-            let error = crate::sys::report::chain(&error);
+            let error = stead_sys::error::chain(&error);
             assert!(error.contains(part), "{written}: {error}");
         }
     }

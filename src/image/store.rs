@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use stead_sys::clock;
 use tokio::sync::{Notify, OwnedMutexGuard, Semaphore};
 
 use super::catalog::{Catalog, Kept, Record, Removal, Target};
@@ -20,7 +21,6 @@ use super::reference::Reference;
 use super::registry::{Registries, RegistryConfig};
 use super::unpack::UnpackLimit;
 use super::upload::Upload;
-use crate::sys::clock;
 
 /// Layers fetched and unpacked at once, over all images.
 const PARALLEL_LAYERS: usize = 3;
@@ -76,12 +76,12 @@ impl Request {
         Self { platform, ..self }
     }
 
-    pub(super) fn platform(&self) -> Platform {
+    pub(crate) fn platform(&self) -> Platform {
         self.platform.clone().unwrap_or_else(Platform::host)
     }
 
     /// What the store files the answer under: one reference leads to an image for each platform.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match &self.platform {
             Some(platform) if *platform != Platform::host() => {
                 format!("{} {platform}", self.reference)
@@ -94,15 +94,15 @@ impl Request {
 /// The images of a node. Clones share everything.
 #[derive(Debug, Clone)]
 pub struct Store {
-    pub(super) inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
 }
 
 #[derive(Debug)]
-pub(super) struct Inner {
-    pub(super) disk: Disk,
-    pub(super) config: StoreConfig,
-    pub(super) registries: Registries,
-    pub(super) slots: Semaphore,
+pub(crate) struct Inner {
+    pub(crate) disk: Disk,
+    pub(crate) config: StoreConfig,
+    pub(crate) registries: Registries,
+    pub(crate) slots: Semaphore,
     /// What is there and who uses it. Never held across an await or for more than renames.
     catalog: Mutex<Catalog>,
     /// One lock per thing being fetched, so that it is fetched once.
@@ -131,7 +131,7 @@ pub struct Image {
 
 /// Keeps an image in the store until dropped.
 #[derive(Debug)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     inner: Arc<Inner>,
     id: Digest,
 }
@@ -165,17 +165,17 @@ pub struct Removed {
 }
 
 impl Inner {
-    pub(super) fn catalog(&self) -> MutexGuard<'_, Catalog> {
+    pub(crate) fn catalog(&self) -> MutexGuard<'_, Catalog> {
         self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         let since = clock::monotonic().saturating_duration_since(self.opened);
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Waits for whoever else fetches the thing of that name.
-    pub(super) async fn fetch_lock(&self, name: String) -> OwnedMutexGuard<()> {
+    pub(crate) async fn fetch_lock(&self, name: String) -> OwnedMutexGuard<()> {
         let lock = {
             let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
             fetching.retain(|_, lock| lock.strong_count() > 0);
@@ -190,14 +190,14 @@ impl Inner {
     }
 
     /// Keeps an image, which need not be in the catalog yet.
-    pub(super) fn lease(self: &Arc<Self>, id: Digest) -> Lease {
+    pub(crate) fn lease(self: &Arc<Self>, id: Digest) -> Lease {
         let now = self.now_ms();
         self.catalog().pin(id, now);
         Lease { inner: Arc::clone(self), id }
     }
 
     /// Whether all layers of an image are still on disk. Those that somebody has deleted are forgotten.
-    pub(super) fn is_whole(&self, record: &Record) -> bool {
+    pub(crate) fn is_whole(&self, record: &Record) -> bool {
         let diff_ids = record.layers.iter().map(|layer| layer.diff_id);
         let lost: BTreeSet<Digest> =
             diff_ids.filter(|diff_id| !self.disk.layer(diff_id).is_dir()).collect();
@@ -209,7 +209,7 @@ impl Inner {
     }
 
     /// Writes the names as they now are, unless the file has them: each start of a task may ask, and would wait for the disk.
-    pub(super) async fn save_names(self: &Arc<Self>) -> Result<(), ImageError> {
+    pub(crate) async fn save_names(self: &Arc<Self>) -> Result<(), ImageError> {
         let inner = Arc::clone(self);
         let mut saved = Arc::clone(&self.saved_names).lock_owned().await;
         blocking("names of images", move || {
@@ -226,7 +226,7 @@ impl Inner {
 }
 
 /// Runs `work` on a thread that may block.
-pub(super) async fn blocking<T, F>(image: &str, work: F) -> Result<T, ImageError>
+pub(crate) async fn blocking<T, F>(image: &str, work: F) -> Result<T, ImageError>
 where
     T: Send + 'static,
     F: FnOnce() -> Result<T, ImageError> + Send + 'static,
@@ -329,7 +329,7 @@ impl Store {
         self.inner.is_whole(&record).then(|| self.image(reference.clone(), &record, lease))
     }
 
-    pub(super) fn image(&self, reference: Reference, record: &Record, lease: Lease) -> Image {
+    pub(crate) fn image(&self, reference: Reference, record: &Record, lease: Lease) -> Image {
         // The kernel takes no directory twice, and builders write the same empty layer for each step that changes nothing. Under
         // its upper self a layer shows nothing.
         let mut seen = BTreeSet::new();

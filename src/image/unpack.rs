@@ -20,11 +20,11 @@ use nix::sys::stat::{
 };
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, fchown, fchownat, linkat, symlinkat};
+use stead_sys::fs::open_in_root;
 use xattr::FileExt as _;
 
 use super::path::{PathFault, Place};
-use crate::sys::fs::open_in_root;
-use crate::sys::tar::{Entry, Extent, Kind};
+use crate::tar::{Entry, Extent, Kind};
 
 /// What a layer may at most be. Beyond it lies an attack or a mistake; the numbers are far above real images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub enum EntryError {
 
 impl EntryError {
     /// Whether this machine is at fault, not the image: no room, or a broken or read-only file system.
-    pub(super) fn is_ours(&self) -> bool {
+    pub(crate) fn is_ours(&self) -> bool {
         let (Self::Create(source) | Self::Write(source) | Self::Attributes(source)) = self else {
             return matches!(self, Self::Marker(_));
         };
@@ -102,7 +102,7 @@ impl EntryError {
 
 /// One layer being written.
 #[derive(Debug)]
-pub(super) struct Unpacker {
+pub(crate) struct Unpacker {
     root: File,
     /// Where replaced entries go: their tree is removed with the rest of the temporary directory.
     discard: File,
@@ -125,7 +125,7 @@ fn at(errno: Errno) -> io::Error {
 
 impl Unpacker {
     /// Writes below `root`. `discard` is an empty directory on the same file system.
-    pub(super) fn new(root: File, discard: File) -> Self {
+    pub(crate) fn new(root: File, discard: File) -> Self {
         let (times, buffer) = (Vec::new(), vec![0; 128 << 10]);
         Self { root, discard, discarded: 0, times, remembered: 0, buffer }
     }
@@ -139,7 +139,7 @@ impl Unpacker {
     }
 
     /// Writes one entry; a file's stored bytes come from `data`.
-    pub(super) fn entry(&mut self, entry: &Entry, data: &mut impl Read) -> Result<()> {
+    pub(crate) fn entry(&mut self, entry: &Entry, data: &mut impl Read) -> Result<()> {
         match Place::of(&entry.path).map_err(EntryError::Path)? {
             Place::Ignored => Ok(()),
             Place::Root if entry.kind == Kind::Directory => {
@@ -171,7 +171,7 @@ impl Unpacker {
     }
 
     /// Gives the directories their times. Nothing is written after it.
-    pub(super) fn finish(self) -> Result<()> {
+    pub(crate) fn finish(self) -> Result<()> {
         for (path, mtime) in self.times.iter().rev() {
             let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
             // Something else may have taken the name since.

@@ -27,7 +27,7 @@ pub struct Upload {
 }
 
 /// A file without a name in the directory `dir`.
-pub(super) fn nameless(dir: &Path) -> io::Result<File> {
+pub(crate) fn nameless(dir: &Path) -> io::Result<File> {
     let flags = OFlag::O_TMPFILE | OFlag::O_RDWR | OFlag::O_CLOEXEC;
     Ok(File::from(nix::fcntl::open(dir, flags, Mode::from_bits_truncate(0o600))?))
 }
@@ -39,7 +39,7 @@ fn free(file: &tokio::fs::File) -> io::Result<u64> {
 
 impl Upload {
     /// Begins to receive in the directory `dir`, at most `most` bytes.
-    pub(super) fn begin(dir: PathBuf, most: u64) -> Result<Self, ImageError> {
+    pub(crate) fn begin(dir: PathBuf, most: u64) -> Result<Self, ImageError> {
         let file = nameless(&dir).map_err(|source| ImageError::Store {
             action: "make a file in",
             path: dir.clone(),
@@ -70,7 +70,7 @@ impl Upload {
     }
 
     /// Everything has come.
-    pub(super) async fn end(mut self) -> Result<File, ImageError> {
+    pub(crate) async fn end(mut self) -> Result<File, ImageError> {
         self.file.flush().await.map_err(|source| self.failed(source))?;
         Ok(self.file.into_std().await)
     }

@@ -11,7 +11,7 @@ use super::schema::{Field, JOB, Kind, Object, Table};
 use super::source::{FileId, Source, Span, Texts};
 
 /// The job in a text of API JSON, bare or behind `"Job"`.
-pub(super) fn parse(source: &Source) -> Result<Object, ParseError> {
+pub(crate) fn parse(source: &Source) -> Result<Object, ParseError> {
     let mut texts = Texts::default();
     let mut complaints = Complaints::default();
     let text = String::from_utf8_lossy(&source.bytes);

@@ -2,15 +2,16 @@
 
 use std::fmt::Write as _;
 
+use stead_sys::error::Kind;
+
 use super::source::{Place, Span, Texts};
-use crate::sys::report::Kind;
 
 /// More complaints than this are counted, not kept.
 const KEPT: usize = 50;
 
 /// One complaint, still tied to the texts of the run that made it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Complaint {
+pub(crate) struct Complaint {
     /// Where; nothing for what is missing as a whole.
     pub span: Option<Span>,
     /// What kind of thing is wrong.
@@ -21,14 +22,14 @@ pub(super) struct Complaint {
 
 /// Complaints in the order in which they were found.
 #[derive(Debug, Default)]
-pub(super) struct Complaints {
+pub(crate) struct Complaints {
     list: Vec<Complaint>,
     dropped: usize,
 }
 
 impl Complaints {
     /// Adds a complaint; an exact repetition is dropped.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         span: Span,
         summary: impl Into<String>,
@@ -38,12 +39,12 @@ impl Complaints {
     }
 
     /// Adds a complaint about something that stands nowhere.
-    pub(super) fn add_nowhere(&mut self, summary: impl Into<String>, detail: impl Into<String>) {
+    pub(crate) fn add_nowhere(&mut self, summary: impl Into<String>, detail: impl Into<String>) {
         self.push(Complaint { span: None, summary: summary.into(), detail: detail.into() });
     }
 
     /// Adds a finished complaint.
-    pub(super) fn push(&mut self, complaint: Complaint) {
+    pub(crate) fn push(&mut self, complaint: Complaint) {
         if self.list.contains(&complaint) {
             return;
         }
@@ -55,27 +56,27 @@ impl Complaints {
     }
 
     /// Whether no further complaint will be shown, so that none needs to be worded with care.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.list.len() >= KEPT
     }
 
     /// Whether nothing was found.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
     /// How many were found; a mark for [`Complaints::split_off`].
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.list.len()
     }
 
     /// Takes back the complaints since a mark, for functions that swallow errors.
-    pub(super) fn split_off(&mut self, mark: usize) -> Vec<Complaint> {
+    pub(crate) fn split_off(&mut self, mark: usize) -> Vec<Complaint> {
         self.list.split_off(mark.min(self.list.len()))
     }
 
     /// All complaints, located in their texts.
-    pub(super) fn into_error(self, texts: &Texts) -> ParseError {
+    pub(crate) fn into_error(self, texts: &Texts) -> ParseError {
         let mut diagnostics: Vec<Diagnostic> = self
             .list
             .into_iter()

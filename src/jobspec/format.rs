@@ -30,7 +30,7 @@ struct Line<'a> {
 }
 
 /// The text with other spaces.
-pub(super) fn format(input: Input<'_>, tokens: &[Token]) -> String {
+pub(crate) fn format(input: Input<'_>, tokens: &[Token]) -> String {
     let mut lines = lines(input, tokens);
     indent(&mut lines);
     for line in &mut lines {

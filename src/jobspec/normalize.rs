@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::schema::Object;
 
 /// The job as it leaves the parser. `label` is the ID and name unless the job sets them.
-pub(super) fn job(job: &mut Object, label: &str) {
+pub(crate) fn job(job: &mut Object, label: &str) {
     for field in ["ID", "Name"] {
         if is_null(job, field) {
             job.insert(field.to_owned(), Value::from(label));

@@ -22,11 +22,11 @@ impl Source {
 
 /// Which text a [`Span`] lies in: an index into [`Texts`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FileId(u32);
+pub(crate) struct FileId(u32);
 
 /// A stretch of one text, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Span {
+pub(crate) struct Span {
     /// The text it lies in.
     pub file: FileId,
     /// First byte.
@@ -38,13 +38,13 @@ pub(super) struct Span {
 impl Span {
     /// From the start of this to the end of `other`.
     #[must_use]
-    pub(super) fn to(self, other: Self) -> Self {
+    pub(crate) fn to(self, other: Self) -> Self {
         Self { end: other.end.max(self.start), ..self }
     }
 
     /// The empty span at the start of this one.
     #[must_use]
-    pub(super) fn at_start(self) -> Self {
+    pub(crate) fn at_start(self) -> Self {
         Self { end: self.start, ..self }
     }
 }
@@ -66,11 +66,11 @@ struct Text {
 
 /// All texts of one run, so that a span can be told as file, line and column.
 #[derive(Debug, Default)]
-pub(super) struct Texts(Vec<Rc<Text>>);
+pub(crate) struct Texts(Vec<Rc<Text>>);
 
 impl Texts {
     /// Keeps a text and gives the id that its spans carry.
-    pub(super) fn add(&mut self, name: &str, text: &str) -> FileId {
+    pub(crate) fn add(&mut self, name: &str, text: &str) -> FileId {
         let id = FileId(u32::try_from(self.0.len()).unwrap_or(u32::MAX));
         self.0.push(Rc::new(Text { name: name.to_owned(), text: text.to_owned() }));
         id
@@ -81,7 +81,7 @@ impl Texts {
     }
 
     /// Where a span lies, in people's terms.
-    pub(super) fn locate(&self, span: Span) -> Place {
+    pub(crate) fn locate(&self, span: Span) -> Place {
         let Some(file) = self.get(span.file) else {
             return Place::unknown();
         };

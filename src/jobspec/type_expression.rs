@@ -11,7 +11,7 @@ const SUMMARY: &str = "Invalid type specification";
 
 /// The type that an expression spells. `any` is a type only where the caller says so (Nomad: not for variables).
 /// `None` if something was complained about.
-pub(super) fn read_type(
+pub(crate) fn read_type(
     expression: &Expression,
     any: bool,
     complaints: &mut Complaints,

@@ -44,7 +44,7 @@ struct Validation {
 
 /// All variables of a job file.
 #[derive(Debug)]
-pub(super) struct Variables<'e, 'h> {
+pub(crate) struct Variables<'e, 'h> {
     declared: BTreeMap<Rc<str>, Variable>,
     evaluator: &'e mut Evaluator<'h>,
     texts: &'e mut Texts,
@@ -52,12 +52,12 @@ pub(super) struct Variables<'e, 'h> {
 
 impl<'e, 'h> Variables<'e, 'h> {
     /// None yet.
-    pub(super) fn new(evaluator: &'e mut Evaluator<'h>, texts: &'e mut Texts) -> Self {
+    pub(crate) fn new(evaluator: &'e mut Evaluator<'h>, texts: &'e mut Texts) -> Self {
         Self { declared: BTreeMap::new(), evaluator, texts }
     }
 
     /// Takes in the declarations of a job file.
-    pub(super) fn declare(&mut self, file: &Body) {
+    pub(crate) fn declare(&mut self, file: &Body) {
         for block in &file.blocks {
             match block.kind.text.as_ref() {
                 "variable" => self.declare_block(block),
@@ -253,7 +253,7 @@ impl<'e, 'h> Variables<'e, 'h> {
     }
 
     /// Takes in the values from outside.
-    pub(super) fn collect(&mut self, inputs: &Inputs) {
+    pub(crate) fn collect(&mut self, inputs: &Inputs) {
         self.collect_environment(&inputs.environment);
         for file in &inputs.var_files {
             let mark = self.evaluator.complaints.len();
@@ -402,7 +402,7 @@ impl<'e, 'h> Variables<'e, 'h> {
     }
 
     /// The object behind `var`, complete only if nothing was complained about.
-    pub(super) fn finish(mut self) -> BTreeMap<Rc<str>, Value> {
+    pub(crate) fn finish(mut self) -> BTreeMap<Rc<str>, Value> {
         let mut values = BTreeMap::new();
         for (name, variable) in std::mem::take(&mut self.declared) {
             if let Some(assigned) = &variable.value {
@@ -462,7 +462,7 @@ impl<'e, 'h> Variables<'e, 'h> {
 }
 
 /// Complains about blocks where only attributes may stand.
-pub(super) fn refuse_blocks(evaluator: &mut Evaluator<'_>, body: &Body) {
+pub(crate) fn refuse_blocks(evaluator: &mut Evaluator<'_>, body: &Body) {
     for block in &body.blocks {
         let summary = format!("Unexpected \"{}\" block", block.kind.text);
         evaluator.complaints.add(block.kind.span, summary, "Blocks are not allowed here.");

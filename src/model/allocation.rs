@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Index;
-use super::go;
 use super::group::TaskGroup;
 use super::id::{AllocId, DeploymentId, EvalId, JobKey, NodeId};
 use super::job::Job;
@@ -15,6 +13,7 @@ use super::network::DnsConfig;
 use super::resources::AllocatedResources;
 use super::service::{Registration, ServiceRegistration};
 use super::time::{self, Nanos, Timestamp};
+use super::{Index, go_json};
 
 /// A group of a job, placed on a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -68,10 +67,10 @@ pub struct Allocation {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub client_description: String,
     /// Its tasks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub task_states: BTreeMap<String, TaskState>,
     /// When it became unknown and known again.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "go::deserialize")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "go_json::deserialize")]
     pub alloc_states: Vec<AllocStateChange>,
     /// The one it replaces.
     #[serde(skip_serializing_if = "AllocId::is_empty")]
@@ -98,7 +97,7 @@ pub struct Allocation {
     #[serde(rename = "FollowupEvalID", skip_serializing_if = "EvalId::is_empty")]
     pub followup_eval_id: EvalId,
     /// What had to go for it.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "go::deserialize")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "go_json::deserialize")]
     pub preempted_allocations: Vec<AllocId>,
     /// What it had to go for.
     #[serde(skip_serializing_if = "AllocId::is_empty")]
@@ -331,7 +330,7 @@ pub struct TaskState {
     #[serde(with = "time::rfc3339_or_null")]
     pub finished_at: Timestamp,
     /// The last ten events.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub events: Vec<TaskEvent>,
     /// Enterprise.
     pub paused: String,
@@ -392,7 +391,7 @@ pub struct TaskEvent {
     /// A sentence for people.
     pub display_message: String,
     /// The facts.
-    #[serde(deserialize_with = "go::deserialize")]
+    #[serde(deserialize_with = "go_json::deserialize")]
     pub details: BTreeMap<String, String>,
     /// Legacy form of the fact `message`.
     pub message: String,
@@ -431,7 +430,7 @@ pub struct AllocDeploymentStatus {
 #[serde(rename_all = "PascalCase", default)]
 pub struct RescheduleTracker {
     /// The last five.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub events: Vec<RescheduleEvent>,
     /// `ok` or `no placement`.
     pub last_reschedule: String,

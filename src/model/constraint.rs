@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::go;
+use super::go_json;
 
 /// A condition that a node must meet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub struct Spread {
     /// How much it counts, 1 to 100.
     pub weight: i8,
     /// The share each value should have; none means evenly.
-    #[serde(rename = "SpreadTarget", with = "go")]
+    #[serde(rename = "SpreadTarget", with = "go_json")]
     pub targets: Vec<SpreadTarget>,
 }
 

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Index;
-use super::go;
 use super::id::{AllocId, DeploymentId, JobKey};
 use super::time::{self, Nanos, Timestamp};
+use super::{Index, go_json};
 
 /// A version of a job on its way out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +31,7 @@ pub struct Deployment {
     /// Enterprise.
     pub is_multiregion: bool,
     /// By group.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub task_groups: BTreeMap<String, DeploymentState>,
     /// Where it stands.
     pub status: DeploymentStatus,
@@ -84,7 +83,7 @@ pub struct DeploymentState {
     /// Whether its canaries were promoted.
     pub promoted: bool,
     /// Its canaries.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub placed_canaries: Vec<AllocId>,
     /// How many canaries there should be.
     pub desired_canaries: i64,

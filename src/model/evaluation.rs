@@ -65,7 +65,7 @@ pub struct Evaluation {
     #[serde(
         rename = "FailedTGAllocs",
         skip_serializing_if = "BTreeMap::is_empty",
-        deserialize_with = "super::go::deserialize"
+        deserialize_with = "super::go_json::deserialize"
     )]
     pub failed_tg_allocs: BTreeMap<String, AllocMetric>,
     /// What the plan would do.
@@ -74,7 +74,7 @@ pub struct Evaluation {
     /// For a blocked one: which computed classes of nodes were feasible.
     #[serde(
         skip_serializing_if = "BTreeMap::is_empty",
-        deserialize_with = "super::go::deserialize"
+        deserialize_with = "super::go_json::deserialize"
     )]
     pub class_eligibility: BTreeMap<String, bool>,
     /// Enterprise.
@@ -89,7 +89,7 @@ pub struct Evaluation {
     /// Allocations that could not be placed, by group.
     #[serde(
         skip_serializing_if = "BTreeMap::is_empty",
-        deserialize_with = "super::go::deserialize"
+        deserialize_with = "super::go_json::deserialize"
     )]
     pub queued_allocations: BTreeMap<String, i64>,
     /// The state the scheduler looked at.
@@ -155,7 +155,6 @@ pub enum EvalStatus {
 /// What asked for an evaluation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "the variants are Nomad's words")]
 pub enum EvalTrigger {
     #[default]
     JobRegister,

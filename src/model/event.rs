@@ -19,7 +19,7 @@ pub struct Event {
     /// Its namespace.
     pub namespace: String,
     /// Related ids that match a subscription too.
-    #[serde(with = "super::go")]
+    #[serde(with = "super::go_json")]
     pub filter_keys: Vec<String>,
     /// Where it happened.
     pub index: Index,

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::Index;
 use super::constraint::{Affinity, Constraint, Spread};
-use super::go;
 use super::network::NetworkResource;
 use super::policy::{
     DisconnectStrategy, MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy,
@@ -16,6 +14,7 @@ use super::service::Service;
 use super::task::{Consul, Task};
 use super::time::Nanos;
 use super::volume::VolumeRequest;
+use super::{Index, go_json};
 
 /// Tasks that are placed together on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -26,19 +25,19 @@ pub struct TaskGroup {
     /// How many allocations of it there should be.
     pub count: i64,
     /// Conditions.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
     /// Wishes.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
     /// Spreads.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub spreads: Vec<Spread>,
     /// Its tasks, in the order of the job file.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub tasks: Vec<Task>,
     /// Volumes by name.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub volumes: BTreeMap<String, VolumeRequest>,
     /// The policy its tasks start from.
     pub restart_policy: RestartPolicy,
@@ -53,13 +52,13 @@ pub struct TaskGroup {
     /// How it leaves a drained node; service jobs only.
     pub migrate: Option<MigrateStrategy>,
     /// Its network: none or one.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
     /// Free-form metadata, over the job's.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
     /// Services of the group.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub services: Vec<Service>,
     /// The wait between leaving the catalogue and the first kill.
     pub shutdown_delay: Option<Nanos>,
@@ -124,7 +123,7 @@ pub struct ScalingPolicy {
     #[serde(rename = "Type")]
     pub kind: String,
     /// Namespace, Job, Group, Task.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub target: BTreeMap<String, String>,
     /// Opaque to the servers.
     pub policy: Option<Map<String, Value>>,

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Index;
 use super::constraint::{Affinity, Constraint, Spread};
-use super::go;
+use super::cow_vec::SharedVec;
 use super::group::TaskGroup;
 use super::id::JobKey;
 use super::policy::{ParameterizedJobConfig, PeriodicConfig, UpdateStrategy};
-use super::shared::SharedVec;
 use super::time::Timestamp;
+use super::{Index, go_json};
 
 /// A job, validated and with every default filled in.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -41,21 +40,21 @@ pub struct Job {
     /// Whether a plan is applied whole or not at all.
     pub all_at_once: bool,
     /// Data centre patterns.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub datacenters: Vec<String>,
     /// The pool its nodes are taken from.
     pub node_pool: String,
     /// Conditions for every group.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
     /// Wishes for every group.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
     /// Spreads for every group.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub spreads: Vec<Spread>,
     /// Its groups, in the order of the job file.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub task_groups: SharedVec<TaskGroup>,
     /// Nomad: the job-level strategy stays visible beside the groups' own; only the groups' have effect.
     pub update: UpdateStrategy,
@@ -72,7 +71,7 @@ pub struct Job {
     /// What a dispatch gave, base64.
     pub payload: Option<String>,
     /// Free-form metadata.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
     /// Description and links for people.
     #[serde(rename = "UI")]
@@ -180,7 +179,7 @@ pub struct JobUi {
     /// Markdown.
     pub description: String,
     /// Links.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub links: Vec<JobUiLink>,
 }
 
@@ -266,7 +265,7 @@ pub struct JobSubmission {
     /// `hcl2` or `json`.
     pub format: String,
     /// Values of simple variables.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub variable_flags: BTreeMap<String, String>,
     /// Variable files, and complex values, as HCL.
     pub variables: String,

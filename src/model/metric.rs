@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::go;
+use super::go_json;
 use super::id::NodeId;
 use super::resources::Resources;
 use super::time::Nanos;
@@ -23,33 +23,33 @@ pub struct AllocMetric {
     /// The pool.
     pub node_pool: String,
     /// Ready nodes by data centre.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub nodes_available: BTreeMap<String, i64>,
     /// Excluded nodes by class.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub class_filtered: BTreeMap<String, i64>,
     /// Excluded nodes by the condition that excluded them.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub constraint_filtered: BTreeMap<String, i64>,
     /// Nodes without room.
     pub nodes_exhausted: i64,
     /// Nodes without room by class.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub class_exhausted: BTreeMap<String, i64>,
     /// Nodes without room by what they lack: `memory`, `cpu`, `network: reserved port collision http=80` …
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub dimension_exhausted: BTreeMap<String, i64>,
     /// Enterprise.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub quota_exhausted: Vec<String>,
     /// What was lacking, by task.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub resources_exhausted: BTreeMap<String, Resources>,
     /// Deprecated, always null.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub scores: BTreeMap<String, f64>,
     /// The best five nodes and their scores.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub score_meta_data: Vec<NodeScore>,
     /// How long the placement took.
     pub allocation_time: Nanos,
@@ -65,7 +65,7 @@ pub struct NodeScore {
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
     /// The parts. Few names come again and again, so they are not copied.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub scores: BTreeMap<Cow<'static, str>, f64>,
     /// Their mean.
     pub norm_score: f64,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::go;
+use super::go_json;
 
 /// A network a group asks for, or one it was given.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,10 +32,10 @@ pub struct NetworkResource {
     #[serde(rename = "DNS", skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsConfig>,
     /// Ports whose host number is fixed.
-    #[serde(skip_serializing_if = "Vec::is_empty", with = "go")]
+    #[serde(skip_serializing_if = "Vec::is_empty", with = "go_json")]
     pub reserved_ports: Vec<Port>,
     /// Ports whose host number is chosen.
-    #[serde(skip_serializing_if = "Vec::is_empty", with = "go")]
+    #[serde(skip_serializing_if = "Vec::is_empty", with = "go_json")]
     pub dynamic_ports: Vec<Port>,
     /// Arguments for CNI plugins.
     #[serde(rename = "CNI", skip_serializing_if = "Option::is_none")]
@@ -59,13 +59,13 @@ impl NetworkResource {
 #[serde(rename_all = "PascalCase", default)]
 pub struct DnsConfig {
     /// `nameserver` lines.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub servers: Vec<String>,
     /// The `search` line.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub searches: Vec<String>,
     /// The `options` line.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub options: Vec<String>,
 }
 
@@ -74,7 +74,7 @@ pub struct DnsConfig {
 #[serde(rename_all = "PascalCase", default)]
 pub struct CniConfig {
     /// Passed as `CNI_ARGS`.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub args: BTreeMap<String, String>,
 }
 

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Index;
-use super::go;
 use super::id::NodeId;
 use super::network::NetworkResource;
 use super::time::{self, Nanos, Timestamp};
+use super::{Index, go_json};
 
 /// A machine that runs allocations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -60,7 +59,7 @@ pub struct Node {
     /// When that changed, in seconds since the epoch.
     pub status_updated_at: i64,
     /// The last ten events.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub events: Vec<NodeEvent>,
     /// Its drivers.
     pub drivers: BTreeMap<String, DriverInfo>,
@@ -76,7 +75,7 @@ pub struct Node {
     #[serde(rename = "GCVolumesOnNodeGC")]
     pub gc_volumes_on_node_gc: bool,
     /// Named host networks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub host_networks: BTreeMap<String, HostNetworkInfo>,
     /// How its last drain ended.
     pub last_drain: Option<DrainMetadata>,
@@ -167,13 +166,13 @@ pub struct NodeResources {
     /// Disk.
     pub disk: NodeDisk,
     /// Devices.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub devices: Vec<NodeDevice>,
     /// Addresses by interface.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub node_networks: Vec<NodeNetwork>,
     /// Legacy form of the same.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
     /// Dynamic ports are chosen from here …
     pub min_dynamic_port: u16,
@@ -193,7 +192,7 @@ pub struct NodeCpu {
     /// How many cores.
     pub total_cpu_cores: u16,
     /// Which of them tasks may have for themselves.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub reservable_cpu_cores: Vec<u16>,
 }
 
@@ -235,10 +234,10 @@ pub struct NodeDevice {
     /// Model.
     pub name: String,
     /// Each of them.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub instances: Vec<Value>,
     /// What is known of them.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub attributes: BTreeMap<String, Value>,
 }
 
@@ -255,7 +254,7 @@ pub struct NodeNetwork {
     /// Mbit/s.
     pub speed: i64,
     /// Its addresses.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub addresses: Vec<NodeAddress>,
 }
 
@@ -296,7 +295,7 @@ pub struct NodeReservedCpu {
     /// MHz.
     pub cpu_shares: i64,
     /// Cores.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub reserved_cpu_cores: Vec<u16>,
 }
 
@@ -313,7 +312,7 @@ pub struct NodeReservedNetworks {
 #[serde(rename_all = "PascalCase", default)]
 pub struct DriverInfo {
     /// What is known of it.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub attributes: BTreeMap<String, String>,
     /// Whether it is there.
     pub detected: bool,
@@ -365,7 +364,7 @@ pub struct NodeEvent {
     /// Drain, Driver, Heartbeat, Cluster, Scheduler or Storage; Client where the node itself tells of it.
     pub subsystem: String,
     /// The facts.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub details: BTreeMap<String, String>,
     /// When.
     #[serde(with = "time::rfc3339")]
@@ -413,6 +412,6 @@ pub struct DrainMetadata {
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
     /// Why.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
 }

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Index;
 use super::allocation::Allocation;
 use super::deployment::{Deployment, DeploymentStatus};
-use super::go;
 use super::id::{DeploymentId, EvalId, NodeId};
 use super::job::Job;
+use super::{Index, go_json};
 
 /// What a scheduler wants changed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -98,10 +97,10 @@ pub struct DeploymentStatusUpdate {
 #[serde(rename_all = "PascalCase", default)]
 pub struct PlanAnnotations {
     /// By group.
-    #[serde(rename = "DesiredTGUpdates", with = "go")]
+    #[serde(rename = "DesiredTGUpdates", with = "go_json")]
     pub desired_tg_updates: BTreeMap<String, DesiredUpdates>,
     /// What would have to go.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub preempted_allocs: Vec<serde_json::Value>,
 }
 

@@ -99,7 +99,7 @@ pub struct PeriodicConfig {
     /// One cron expression (older form).
     pub spec: String,
     /// Cron expressions; the earliest next launch counts.
-    #[serde(deserialize_with = "super::go::deserialize")]
+    #[serde(deserialize_with = "super::go_json::deserialize")]
     pub specs: Vec<String>,
     /// Always `cron`.
     pub spec_type: String,
@@ -116,9 +116,9 @@ pub struct ParameterizedJobConfig {
     /// `optional`, `required` or `forbidden`.
     pub payload: String,
     /// Keys a dispatch must give.
-    #[serde(with = "super::go")]
+    #[serde(with = "super::go_json")]
     pub meta_required: Vec<String>,
     /// Keys a dispatch may give.
-    #[serde(with = "super::go")]
+    #[serde(with = "super::go_json")]
     pub meta_optional: Vec<String>,
 }

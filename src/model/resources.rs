@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::constraint::{Affinity, Constraint};
-use super::go;
+use super::go_json;
 use super::network::{NetworkResource, Port};
 use super::task::Lifecycle;
 
@@ -34,10 +34,10 @@ pub struct Resources {
     #[serde(rename = "IOPS")]
     pub iops: i64,
     /// Legacy task networks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
     /// Devices.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub devices: Vec<RequestedDevice>,
     /// Memory locality.
     #[serde(rename = "NUMA")]
@@ -51,7 +51,7 @@ pub struct Numa {
     /// `none`, `prefer` or `require`.
     pub affinity: String,
     /// Devices that must be near.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub devices: Vec<String>,
 }
 
@@ -64,10 +64,10 @@ pub struct RequestedDevice {
     /// How many.
     pub count: u64,
     /// Conditions on the device.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
     /// Wishes about the device.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
 }
 
@@ -76,10 +76,10 @@ pub struct RequestedDevice {
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedResources {
     /// By task name.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub tasks: BTreeMap<String, AllocatedTaskResources>,
     /// Lifecycle of each task; `null` for main tasks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub task_lifecycles: BTreeMap<String, Option<Lifecycle>>,
     /// What the tasks share.
     pub shared: AllocatedSharedResources,
@@ -94,10 +94,10 @@ pub struct AllocatedTaskResources {
     /// Memory.
     pub memory: AllocatedMemory,
     /// Legacy task networks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
     /// Devices.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub devices: Vec<AllocatedDevice>,
 }
 
@@ -108,7 +108,7 @@ pub struct AllocatedCpu {
     /// MHz.
     pub cpu_shares: i64,
     /// Ids of cores that are the task's own.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub reserved_cores: Vec<u16>,
 }
 
@@ -136,7 +136,7 @@ pub struct AllocatedDevice {
     /// Model.
     pub name: String,
     /// Instances.
-    #[serde(rename = "DeviceIDs", with = "go")]
+    #[serde(rename = "DeviceIDs", with = "go_json")]
     pub device_ids: Vec<String>,
 }
 
@@ -145,13 +145,13 @@ pub struct AllocatedDevice {
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedSharedResources {
     /// Group networks, with the ports that were chosen.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
     /// MiB of ephemeral disk.
     #[serde(rename = "DiskMB")]
     pub disk_mb: i64,
     /// Every port of the group, with its host address.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub ports: Vec<AllocatedPort>,
 }
 

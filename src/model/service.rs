@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::id::{AllocId, NodeId};
 use super::task::WorkloadIdentity;
 use super::time::Nanos;
-use super::{Index, go};
+use super::{Index, go_json};
 
 /// A service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -28,24 +28,24 @@ pub struct Service {
     /// Consul.
     pub enable_tag_override: bool,
     /// Tags.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub tags: Vec<String>,
     /// Tags while the allocation is a canary.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub canary_tags: Vec<String>,
     /// Checks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub checks: Vec<ServiceCheck>,
     /// Consul; kept as given.
     pub connect: Option<Value>,
     /// Consul.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
     /// Consul.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub canary_meta: BTreeMap<String, String>,
     /// Consul.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub tagged_addresses: BTreeMap<String, String>,
     /// Its namespace in the catalogue.
     pub namespace: String,
@@ -86,7 +86,7 @@ pub struct ServiceCheck {
     /// The script.
     pub command: String,
     /// Its arguments.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub args: Vec<String>,
     /// The HTTP path.
     pub path: String,
@@ -113,7 +113,7 @@ pub struct ServiceCheck {
     /// The HTTP method.
     pub method: String,
     /// HTTP headers.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub header: BTreeMap<String, Vec<String>>,
     /// When a failing check restarts the task.
     pub check_restart: Option<CheckRestart>,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::constraint::{Affinity, Constraint};
-use super::go;
+use super::go_json;
 use super::group::ScalingPolicy;
 use super::policy::RestartPolicy;
 use super::resources::Resources;
@@ -32,42 +32,42 @@ pub struct Task {
     /// For the driver, in its own words.
     pub config: Option<Map<String, Value>>,
     /// Conditions.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
     /// Wishes.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
     /// Environment, before interpolation.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub env: BTreeMap<String, String>,
     /// Services of the task.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub services: Vec<Service>,
     /// What it asks for.
     pub resources: Resources,
     /// When it is started again.
     pub restart_policy: RestartPolicy,
     /// Free-form metadata, over the group's.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
     /// How long it has between the kill signal and SIGKILL.
     pub kill_timeout: Nanos,
     /// How its output is kept.
     pub log_config: LogConfig,
     /// What is downloaded first.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub artifacts: Vec<TaskArtifact>,
     /// Kept as given.
     pub vault: Option<Value>,
     /// Kept as given.
     pub consul: Option<Consul>,
     /// Files rendered for it.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub templates: Vec<Template>,
     /// Where a dispatch's payload is written.
     pub dispatch_payload: Option<DispatchPayload>,
     /// Volumes of the group it sees.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub volume_mounts: Vec<VolumeMount>,
     /// Set when the task is a CSI plugin; kept as given.
     #[serde(rename = "CSIPluginConfig")]
@@ -81,18 +81,18 @@ pub struct Task {
     /// Internal to service meshes.
     pub kind: String,
     /// How its resources may be scaled.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub scaling_policies: Vec<ScalingPolicy>,
     /// Secrets it refers to; kept as given.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub secrets: Vec<Value>,
     /// The identity every task has.
     pub identity: Option<WorkloadIdentity>,
     /// Further identities.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub identities: Vec<WorkloadIdentity>,
     /// Commands people may run in it by name.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub actions: Vec<Action>,
     /// Enterprise; kept as given.
     pub schedule: Option<Value>,
@@ -180,10 +180,10 @@ pub struct TaskArtifact {
     /// A go-getter URL.
     pub getter_source: String,
     /// Its options.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub getter_options: BTreeMap<String, String>,
     /// HTTP headers.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub getter_headers: BTreeMap<String, String>,
     /// `any`, `file` or `dir`.
     pub getter_mode: String,
@@ -243,7 +243,7 @@ pub struct ChangeScript {
     /// The program.
     pub command: String,
     /// Its arguments.
-    #[serde(deserialize_with = "go::deserialize")]
+    #[serde(deserialize_with = "go_json::deserialize")]
     pub args: Vec<String>,
     /// How long it may take.
     pub timeout: Nanos,
@@ -290,7 +290,7 @@ pub struct WorkloadIdentity {
     /// Its name; `default` for the one every task has.
     pub name: String,
     /// Who it is for.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub audience: Vec<String>,
     /// What happens when it is renewed.
     pub change_mode: String,
@@ -308,7 +308,7 @@ pub struct WorkloadIdentity {
     #[serde(rename = "TTL")]
     pub ttl: Nanos,
     /// Further claims.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub extra_claims: Vec<String>,
 }
 
@@ -321,6 +321,6 @@ pub struct Action {
     /// The program.
     pub command: String,
     /// Its arguments.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub args: Vec<String>,
 }

@@ -381,9 +381,9 @@ impl fmt::Display for Shortage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::allocation::ClientStatus;
-    use crate::model::resources::{AllocatedPort, AllocatedTaskResources};
-    use crate::model::task::Lifecycle;
+    use crate::allocation::ClientStatus;
+    use crate::resources::{AllocatedPort, AllocatedTaskResources};
+    use crate::task::Lifecycle;
 
     fn alloc(id: &str, memory: i64, port: u16) -> Allocation {
         let mut alloc = Allocation { id: id.into(), ..Allocation::default() };
@@ -416,7 +416,7 @@ mod tests {
         let mut ended = alloc("a", 10, 80);
         ended.client_status = ClientStatus::Complete;
         let mut stopping = alloc("b", 10, 80);
-        stopping.desired_status = crate::model::DesiredStatus::Stop;
+        stopping.desired_status = crate::DesiredStatus::Stop;
         assert_eq!(NodeUse::of([&ended, &stopping]).memory, 10);
     }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::go;
+use super::go_json;
 
 /// A volume a group asks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub struct MountOptions {
     #[serde(rename = "FSType")]
     pub fs_type: String,
     /// Mount flags.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub mount_flags: Vec<String>,
 }
 

@@ -11,8 +11,8 @@
 
 use std::net::Ipv4Addr;
 
-use super::request::Protocol;
 use super::rules::{Chain, Element, Expression as E, Family, Hook, Map, Table, table_name};
+use super::types::Protocol;
 
 /// Where a resolver asks.
 pub const PORT: u16 = 53;

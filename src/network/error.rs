@@ -3,10 +3,11 @@
 use std::io;
 use std::net::IpAddr;
 
-use super::holder::HeldBy;
+use stead_sys::error::Kind;
+
 use super::plan::PlanError;
-use super::request::Protocol;
-use crate::sys::report::Kind;
+use super::port_owner::HeldBy;
+use super::types::Protocol;
 
 /// An error of the network room.
 #[derive(Debug, thiserror::Error)]

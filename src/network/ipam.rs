@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
-use super::request::{Address4, Address6};
+use super::types::{Address4, Address6};
 
 const GATEWAY: u32 = 1;
 const FIRST: u32 = 2;

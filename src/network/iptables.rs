@@ -3,8 +3,9 @@
 //! The program is used, not the kernel's interface: iptables refuses to work on a table with rules that it did not write
 //! itself, and then Docker could not either. Whoever has the chain has the program.
 
+use stead_sys::command::command;
+
 use super::docker_user::{self, CHAIN};
-use crate::sys::command::command;
 
 /// Both makes may be in force at once, whichever `iptables` stands for today. Merely asking the older one loads its
 /// tables into the kernel, so it is asked only where the kernel lists them already.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::request::{NetworkPlan, Protocol, Scope};
+use super::types::{NetworkPlan, Protocol, Scope};
 
 #[derive(Debug, Clone)]
 struct Claim {

@@ -7,13 +7,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use super::hold::Held;
-use super::request::Protocol;
+use super::port_reservation::Held;
+use super::types::Protocol;
 use super::udp::{Ends, Published};
-use crate::sys::tasks::{Stop, Tasks};
 
 /// Connections or flows of one socket at a time; more wait (TCP) or are dropped (UDP).
 const LIMIT: usize = 512;

@@ -16,7 +16,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::dns;
 use super::ipam::{Subnet4, Subnet6};
-use super::request::{Attachment, NetworkPlan, Protocol, Scope};
+use super::types::{Attachment, NetworkPlan, Protocol, Scope};
 
 /// The name of our table, in family `inet`: `stead`, or with another bridge than the default one, a name of its own. Nobody
 /// else's is read or written.
@@ -391,8 +391,8 @@ pub fn elements(plan: &NetworkPlan) -> Vec<Element> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::request::{Address4, Address6, PlannedPort, Protocols};
     use super::*;
+    use crate::types::{Address4, Address6, PlannedPort, Protocols};
 
     fn input(reach: Reach) -> TableInput<'static> {
         let subnet_v6 = Some("fd00::/64".parse().unwrap());

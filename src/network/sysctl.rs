@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::sys;
-
 /// Connections that nobody accepted yet move to the next listener of their port when theirs closes (Linux 5.14). Caddy
 /// opens a new one at each reload: without this, whoever came in that moment is turned away.
 pub(crate) const MIGRATE: (&str, &str) = ("net/ipv4/tcp_migrate_req", "1");
@@ -74,7 +72,7 @@ impl Sysctls {
                 result = result.and(written);
             }
         }
-        let removed = sys::fs::remove_written(&self.file);
+        let removed = stead_sys::fs::remove_written(&self.file);
         result.and(removed)
     }
 
@@ -83,7 +81,7 @@ impl Sysctls {
             std::fs::create_dir_all(parent)?;
         }
         let bytes = serde_json::to_vec(&self.changes).map_err(io::Error::other)?;
-        sys::fs::write_atomic(&self.file, &bytes, 0o644)
+        stead_sys::fs::write_atomic(&self.file, &bytes, 0o644)
     }
 }
 

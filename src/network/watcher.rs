@@ -5,13 +5,13 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use stead_sys::tasks::Tasks;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::actor::Request;
-use super::nat::Foreign;
 use super::netlink::Notifications;
-use crate::sys::tasks::Tasks;
+use super::nftables::Foreign;
 
 /// Changes come in bursts; and a program that undoes each of our repairs at once must not make us spin.
 const SETTLE: Duration = Duration::from_millis(50);
@@ -19,15 +19,15 @@ const BUFFER: usize = 16 * 1024;
 
 /// What is ours.
 #[derive(Debug, Clone)]
-pub(super) struct Own {
+pub(crate) struct Own {
     /// The netlink port of our changes.
-    pub(super) port: u32,
+    pub(crate) port: u32,
     /// The name of our table.
-    pub(super) table: String,
+    pub(crate) table: String,
 }
 
 /// Watches the namespace of the calling thread.
-pub(super) fn start(tasks: &Tasks, own: Own, owner: Weak<SyncSender<Request>>) -> io::Result<()> {
+pub(crate) fn start(tasks: &Tasks, own: Own, owner: Weak<SyncSender<Request>>) -> io::Result<()> {
     let notifications = readable(Notifications::nftables()?)?;
     let stop = tasks.stop_token();
     tasks.spawn("watch", async move {

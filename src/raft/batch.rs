@@ -3,8 +3,9 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::effects::Speculation;
-use crate::state::{Command, State};
+use stead_state::{Command, State};
+
+use super::apply::Speculation;
 
 /// Commands that become one entry of the log. Shared between the cache, the writer and the state machine.
 #[derive(Clone)]
@@ -20,7 +21,7 @@ struct Inner {
 }
 
 /// What a batch has for the state machine.
-pub(super) enum Work {
+pub(crate) enum Work {
     /// Commands to apply.
     Due(Vec<Command>),
     /// What they did to a copy.
@@ -29,7 +30,7 @@ pub(super) enum Work {
 
 impl Batch {
     /// A batch of commands and their texts in the log; the texts may be left out where nothing is written.
-    pub(super) fn new(commands: Vec<Command>, texts: &[String]) -> Self {
+    pub(crate) fn new(commands: Vec<Command>, texts: &[String]) -> Self {
         let length = texts.iter().map(|text| text.len() + 1).sum::<usize>() + 1;
         let mut text = String::with_capacity(length);
         for (at, one) in texts.iter().enumerate() {
@@ -43,7 +44,7 @@ impl Batch {
     }
 
     /// A batch as the log has it.
-    pub(super) fn parse(text: String) -> Result<Self, serde_json::Error> {
+    pub(crate) fn parse(text: String) -> Result<Self, serde_json::Error> {
         let commands = commands_of(&text)?;
         Ok(Self::of(commands, text))
     }
@@ -53,7 +54,7 @@ impl Batch {
         Self(Arc::new(Inner { work: Mutex::new(Some(Work::Due(commands))), text, count }))
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.count
     }
 
@@ -63,7 +64,7 @@ impl Batch {
 
     /// Applies the commands to a copy of `base`, unless the state machine has them already. One that asks meanwhile waits, for less
     /// time than it would take itself. The commands are used up, so nothing is done without a text to read them from again.
-    pub(super) fn speculate(&self, base: Arc<State>) {
+    pub(crate) fn speculate(&self, base: Arc<State>) {
         if self.text().is_empty() {
             return;
         }
@@ -75,7 +76,7 @@ impl Batch {
 
     /// For the state machine: the speculation if it `holds`, else the commands. They are freed while the processor still has them
     /// at hand. A second time they are read from the text; a log without texts ends with its state machine, and has no second time.
-    pub(super) fn take(
+    pub(crate) fn take(
         &self,
         holds: impl FnOnce(&Speculation) -> bool,
     ) -> Result<Work, serde_json::Error> {
@@ -88,7 +89,7 @@ impl Batch {
     }
 
     /// The text in the log: an array of commands.
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.0.text
     }
 }

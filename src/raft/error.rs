@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::state::disk::DiskError;
-use crate::sys::report::Kind;
+use stead_state::disk::DiskError;
+use stead_sys::error::Kind;
 
 use super::leadership::Peer;
 
@@ -98,7 +98,7 @@ pub enum ProposeError {
 
 impl ProposeError {
     /// No quorum; the server adds what it knows.
-    pub(super) fn no_quorum() -> Self {
+    pub(crate) fn no_quorum() -> Self {
         Self::Unavailable { reason: String::new() }
     }
 
@@ -125,7 +125,7 @@ pub enum RpcError {
         source: serde_json::Error,
     },
     /// It was made in another format.
-    #[error("raft call: format {found}, this server speaks {}", super::forms::FORMAT)]
+    #[error("raft call: format {found}, this server speaks {}", super::format::FORMAT)]
     Format {
         /// Its format.
         found: u32,
@@ -182,7 +182,7 @@ pub enum RpcError {
     SnapshotRow {
         /// Why.
         #[source]
-        source: crate::state::RowError,
+        source: stead_state::RowError,
     },
     /// This server has stopped, or must.
     #[error("raft has stopped: {0}")]

@@ -9,31 +9,30 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::ReadPolicy;
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, Instant as _, SnapshotPolicy};
+use stead_model::{Index, Timestamp, sparse_json};
+use stead_state::disk::Disk;
+use stead_state::{Command, Intent, Reply, State, Watch};
+use stead_sys::clock;
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::config::{Bootstrap, RaftConfig, Retention, Storage, Timing};
+use super::disk_space::Room;
 use super::error::{OpenError, ProposeError, RpcError};
-use super::keeper::{self, Keeper};
+use super::fencing::Outcast;
 use super::leadership::{self, Leadership};
 use super::log::{DiskState, LogStore};
-use super::machine::Machine;
 use super::members::{self, MemberChange, MemberStatus, MembershipError, Progress};
 use super::net::{Acked, Desk, Network, Reached, RpcKind, Sendings, serve};
-use super::outcast::Outcast;
 use super::proposer::{self, Proposal};
 use super::recovery;
-use super::room::Room;
+use super::state_machine::Machine;
+use super::state_writer::{self, Keeper};
 use super::stats::RaftStats;
 use super::types::{Member, Openraft};
-use crate::model::{Index, Timestamp, compact};
-use crate::state::disk::Disk;
-use crate::state::{Command, Intent, Reply, State, Watch};
-use crate::sys::clock;
-use crate::sys::tasks::{Stop, Tasks};
 
 /// How long a shutdown waits for its own tasks.
 const GRACE: Duration = Duration::from_secs(5);
@@ -88,7 +87,7 @@ pub async fn open(config: RaftConfig) -> Result<RaftHandle, OpenError> {
 }
 
 /// Starts a server on what was opened.
-pub(super) async fn start(
+pub(crate) async fn start(
     config: RaftConfig,
     (log, keeper, watch, mut machine): Opened,
 ) -> Result<RaftHandle, OpenError> {
@@ -162,10 +161,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-pub(super) type Opened = (LogStore, Option<Keeper>, Watch, Machine);
+pub(crate) type Opened = (LogStore, Option<Keeper>, Watch, Machine);
 
 /// A server whose state is in memory only: what the log has is applied anew.
-pub(super) fn without_disk(log: LogStore) -> Opened {
+pub(crate) fn without_disk(log: LogStore) -> Opened {
     let watch = Watch::new(Arc::new(State::new()));
     (log, None, watch.clone(), Machine::in_memory(watch))
 }
@@ -175,7 +174,7 @@ fn open_directory(path: &Path) -> Result<Opened, OpenError> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(directory)?;
     let (disk, loaded) = Disk::open(&path.join("state.db")).map_err(OpenError::State)?;
-    let applied = loaded.meta.get(keeper::MEMBERSHIP).map(String::as_str);
+    let applied = loaded.meta.get(state_writer::MEMBERSHIP).map(String::as_str);
     recovery::take(path, applied).map_err(|source| OpenError::Recovery { source })?;
     let log = LogStore::open(&path.join("raft.db")).map_err(OpenError::Log)?;
     let watch = Watch::new(Arc::new(loaded.state.clone()));
@@ -322,7 +321,7 @@ impl RaftHandle {
         }
         let time = Timestamp(clock::unix_nanos());
         let command = Command { time, intent }.detached();
-        let text = self.inner.log.is_kept().then(|| compact::text(&command));
+        let text = self.inner.log.is_kept().then(|| sparse_json::text(&command));
         let text = text.transpose().map_err(|error| ProposeError::Invalid(error.to_string()))?;
         self.propose_text(command, text).await.map_err(|error| self.explained(error))
     }

@@ -8,15 +8,15 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
+use stead_sys::clock;
+use stead_sys::tasks::Stop;
 use tokio::sync::watch;
 
+use super::fencing::{Outcast, Told};
 use super::log::LogStore;
-use super::machine::Machine;
 use super::members::{MemberStatus, end_change, is_changing, list, peer};
-use super::outcast::{Outcast, Told};
+use super::state_machine::Machine;
 use super::types::{Member, Openraft, Vote};
-use crate::sys::clock;
-use crate::sys::tasks::Stop;
 
 /// How soon a new leader tries again to catch up …
 const AGAIN: Duration = Duration::from_millis(10);
@@ -67,7 +67,7 @@ pub struct Peer {
 
 /// Follows openraft's view of who leads and of who there is, and tells both, until it stops. A server that was given up leads
 /// nobody, and lets those that follow it find out, too.
-pub(super) async fn follow(
+pub(crate) async fn follow(
     raft: Openraft,
     (leads, members): (watch::Sender<Leadership>, watch::Sender<Vec<MemberStatus>>),
     outcast: Arc<Outcast>,
@@ -173,7 +173,7 @@ async fn is_caught_up(raft: &Openraft, stop: &Stop) -> bool {
 /// A server whose disk was put back to what it was would write other entries in the place and under the name of those that it forgot,
 /// and one that learned them could not tell. So one that elects itself takes a term by the clock: unless that went back, too, it had
 /// none so high before.
-pub(super) async fn skip_terms(log: &LogStore, machine: &mut Machine) -> std::io::Result<()> {
+pub(crate) async fn skip_terms(log: &LogStore, machine: &mut Machine) -> std::io::Result<()> {
     let (_, membership) = machine.applied_state().await?;
     let applied_at = membership.log_id().map_or(0, |id| id.index);
     // The log is ahead of the state, unless it began anew behind a snapshot.

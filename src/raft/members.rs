@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::ChangeMembers;
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ForwardReason;
+use openraft::{ChangeMembers, Instant as _};
+use stead_sys::error::Kind;
 
 use super::leadership::Peer;
 use super::net::Sendings;
 use super::types::{Member, Openraft};
-use crate::sys::report::Kind;
 
 /// How soon the second step of a change of the voters is tried again.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -69,7 +68,7 @@ pub enum MemberChange {
 }
 
 impl MemberChange {
-    pub(super) fn attempt(&self) -> &'static str {
+    pub(crate) fn attempt(&self) -> &'static str {
         match self {
             Self::TakeIn(..) => "add a learner",
             Self::Update(..) => "change a member's address",
@@ -79,7 +78,7 @@ impl MemberChange {
     }
 
     /// Has it agreed on, however long that takes.
-    pub(super) async fn make(self, raft: Openraft) -> Result<(), MembershipError> {
+    pub(crate) async fn make(self, raft: Openraft) -> Result<(), MembershipError> {
         let attempt = self.attempt();
         let change = |change: ChangeMembers<u64, Member>| raft.change_membership(change, true);
         let changed = match self {
@@ -104,7 +103,7 @@ impl MemberChange {
     }
 }
 
-pub(super) fn list(raft: &Openraft) -> Vec<MemberStatus> {
+pub(crate) fn list(raft: &Openraft) -> Vec<MemberStatus> {
     let metrics = raft.metrics();
     let seen = metrics.borrow_watched();
     let membership = seen.membership_config.membership();
@@ -120,7 +119,7 @@ pub(super) fn list(raft: &Openraft) -> Vec<MemberStatus> {
         .collect()
 }
 
-pub(super) fn peer(raft: &Openraft, id: u64) -> Option<Peer> {
+pub(crate) fn peer(raft: &Openraft, id: u64) -> Option<Peer> {
     let metrics = raft.server_metrics();
     let seen = metrics.borrow_watched();
     let member = seen.membership_config.membership().get_node(&id)?.clone();
@@ -128,14 +127,14 @@ pub(super) fn peer(raft: &Openraft, id: u64) -> Option<Peer> {
 }
 
 /// Whether the voters are being changed.
-pub(super) fn is_changing(raft: &Openraft) -> bool {
+pub(crate) fn is_changing(raft: &Openraft) -> bool {
     let metrics = raft.server_metrics();
     let seen = metrics.borrow_watched();
     seen.membership_config.membership().get_joint_config().len() > 1
 }
 
 /// Ends a change of the voters that an earlier leader left half done.
-pub(super) async fn end_change(raft: &Openraft) -> bool {
+pub(crate) async fn end_change(raft: &Openraft) -> bool {
     let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
     raft.change_membership(nobody, true).await.is_ok()
 }
@@ -152,7 +151,7 @@ pub struct Progress {
 }
 
 /// How far each has come; nobody when this server does not lead.
-pub(super) fn progress(raft: &Openraft, sendings: &Sendings) -> BTreeMap<u64, Progress> {
+pub(crate) fn progress(raft: &Openraft, sendings: &Sendings) -> BTreeMap<u64, Progress> {
     let metrics = raft.metrics();
     let seen = metrics.borrow_watched();
     let heard = |id: &u64| {

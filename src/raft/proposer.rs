@@ -9,17 +9,17 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use stead_model::Index;
+use stead_state::{Command, Reply, Watch};
+use stead_sys::clock;
+use stead_sys::tasks::{Stop, after_the_ready};
 use tokio::sync::{mpsc, oneshot};
 
+use super::apply::Answers;
 use super::batch::Batch;
-use super::effects::Answers;
 use super::error::ProposeError;
 use super::leadership::Peer;
 use super::types::{Openraft, Types};
-use crate::model::Index;
-use crate::state::{Command, Reply, Watch};
-use crate::sys::clock;
-use crate::sys::tasks::{Stop, after_the_ready};
 
 /// Entries that may be under way.
 const UNDER_WAY: usize = 2;
@@ -36,22 +36,22 @@ const AGAIN: Duration = Duration::from_millis(50);
 /// Proposals that may wait.
 const MAILBOX: usize = 4096;
 
-pub(super) type Answer = Result<(Index, Reply), ProposeError>;
+pub(crate) type Answer = Result<(Index, Reply), ProposeError>;
 
 /// A command, its text, and who waits for it.
 #[derive(Debug)]
-pub(super) struct Proposal {
-    pub(super) command: Command,
-    pub(super) text: Option<String>,
-    pub(super) answer: oneshot::Sender<Answer>,
+pub(crate) struct Proposal {
+    pub(crate) command: Command,
+    pub(crate) text: Option<String>,
+    pub(crate) answer: oneshot::Sender<Answer>,
 }
 
-pub(super) fn mailbox() -> (mpsc::Sender<Proposal>, mpsc::Receiver<Proposal>) {
+pub(crate) fn mailbox() -> (mpsc::Sender<Proposal>, mpsc::Receiver<Proposal>) {
     mpsc::channel(MAILBOX)
 }
 
 /// Packs and proposes what comes, until it stops or nobody can propose any more.
-pub(super) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, stop: Stop) {
+pub(crate) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, stop: Stop) {
     let mut under_way = FuturesUnordered::new();
     let (mut left, mut carried) = (None, 0);
     loop {
@@ -136,7 +136,7 @@ async fn propose(raft: &Openraft, batch: Batch, answers: Vec<oneshot::Sender<Ans
 }
 
 /// Has one command agreed on while no other is under way, and applies it ahead while it is written.
-pub(super) async fn alone(
+pub(crate) async fn alone(
     raft: &Openraft,
     watch: &Watch,
     command: Command,

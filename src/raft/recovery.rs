@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use stead_sys::{clock, fs};
 
-use super::forms::{Circle, PlacedCircle};
+use super::fencing;
+use super::format::{Circle, PlacedCircle};
 use super::log::{Left, LogError};
-use super::outcast;
 use super::types::Member;
-use crate::sys::{clock, fs};
 
 /// Where the file may be, below the directory of the log.
 const PLACES: [&str; 3] = [ASKED, "raft/peers.json", "peers.json"];
@@ -129,7 +129,7 @@ pub fn belongs(directory: &Path) -> bool {
 }
 
 /// Does what the file says, if there is one. `applied` is the membership beside the state.
-pub(super) fn take(directory: &Path, applied: Option<&str>) -> Result<(), RecoveryError> {
+pub(crate) fn take(directory: &Path, applied: Option<&str>) -> Result<(), RecoveryError> {
     let asked = directory.join(ASKED);
     let since = std::fs::metadata(&asked).and_then(|found| found.modified());
     // That it is to come says that the clock went back: it may have been long ago.
@@ -164,7 +164,7 @@ pub(super) fn take(directory: &Path, applied: Option<&str>) -> Result<(), Recove
         circle.members.keys().filter(|id| !remain.members.contains_key(id)).copied().collect();
     let copy = directory.join(format!("raft.db.before-recovery-{}", clock::unix_nanos()));
     left.go_on(&remain, &lost, &copy).map_err(RecoveryError::Log)?;
-    std::fs::remove_file(&path).and_then(|()| outcast::forgive(directory)).map_err(file)?;
+    std::fs::remove_file(&path).and_then(|()| fencing::forgive(directory)).map_err(file)?;
     let names: Vec<&str> = remain.members.values().map(|member| member.name.as_str()).collect();
     let (names, copy, path) = (names.join(", "), copy.display(), path.display());
     tracing::warn!(%copy, "the cluster goes on with {names} alone, as `{path}` says; what the log was is kept");

@@ -6,24 +6,24 @@ use openraft::type_config::alias::{
     EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
 };
 use serde::{Deserialize, Serialize};
+use stead_state::State;
 
+use super::apply::Answers;
 use super::batch::Batch;
-use super::effects::Answers;
-use crate::state::State;
 
 openraft::declare_raft_types!(
     pub Types: D = Batch, R = Answers, NodeId = u64, Node = Member
 );
 
-pub(super) type Entry = EntryOf<Types>;
-pub(super) type LogId = LogIdOf<Types>;
-pub(super) type Vote = VoteOf<Types>;
-pub(super) type StoredMembership = StoredMembershipOf<Types>;
-pub(super) type SnapshotMeta = SnapshotMetaOf<Types>;
-pub(super) type Snapshot = SnapshotOf<Types, Arc<State>>;
-pub(super) type Membership = openraft::Membership<u64, Member>;
-pub(super) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
-pub(super) type Openraft = openraft::Raft<Types, super::machine::Machine>;
+pub(crate) type Entry = EntryOf<Types>;
+pub(crate) type LogId = LogIdOf<Types>;
+pub(crate) type Vote = VoteOf<Types>;
+pub(crate) type StoredMembership = StoredMembershipOf<Types>;
+pub(crate) type SnapshotMeta = SnapshotMetaOf<Types>;
+pub(crate) type Snapshot = SnapshotOf<Types, Arc<State>>;
+pub(crate) type Membership = openraft::Membership<u64, Member>;
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
+pub(crate) type Openraft = openraft::Raft<Types, super::state_machine::Machine>;
 
 /// A server, as the members of a cluster know it. Its identity is a number of its own, never its address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,12 +1,13 @@
 //! ◆ What exactly an allocation gets on a node: MHz, cores, memory, disk, ports and their addresses.
 
-use super::seed::Sequence;
-use crate::model::network::NetworkResource;
-use crate::model::resources::{
+use stead_model::network::NetworkResource;
+use stead_model::resources::{
     AllocatedCpu, AllocatedMemory, AllocatedPort, AllocatedTaskResources,
 };
-use crate::model::usage::{Capacity, HostAddress, NodeUse, Shortage, Sum};
-use crate::model::{AllocatedResources, Port, Task, TaskGroup};
+use stead_model::usage::{Capacity, HostAddress, NodeUse, Shortage, Sum};
+use stead_model::{AllocatedResources, Port, Task, TaskGroup};
+
+use super::rng::Sequence;
 
 /// What a group asks for.
 #[derive(Debug, Clone)]

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use regex::Regex;
+use stead_model::{Affinity, Constraint, Node};
 
 use super::version::{Conditions, Flavour, Version};
-use crate::model::{Affinity, Constraint, Node};
 
 /// `distinct_hosts`: not a condition on a node alone.
 pub const DISTINCT_HOSTS: &str = "distinct_hosts";

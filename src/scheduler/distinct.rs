@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use stead_model::{Allocation, Constraint, Node};
+
 use super::constraint::{DISTINCT_HOSTS, DISTINCT_PROPERTY, resolve};
 use super::input::Lookup;
-use crate::model::{Allocation, Constraint, Node};
 
 /// How often each value of one property is used.
 #[derive(Debug, Clone)]

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
+use stead_model::node::NodeDevice;
+use stead_model::{Constraint, Job, Node, TaskGroup};
 
 use super::constraint::{Compiled, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
 use super::input::NodeSet;
-use crate::model::node::NodeDevice;
-use crate::model::{Constraint, Job, Node, TaskGroup};
 
 /// What a node must be to run a group.
 #[derive(Debug)]
@@ -182,7 +182,7 @@ fn is_device(device: &NodeDevice, name: &str) -> bool {
 }
 
 /// Whether `group` needs what few nodes have, or none: where it is missing now is no place that the job does not want.
-pub(super) fn is_demanding(group: &TaskGroup) -> bool {
+pub(crate) fn is_demanding(group: &TaskGroup) -> bool {
     missing(group).next().is_some()
         || group.tasks.iter().any(|task| !task.resources.devices.is_empty())
 }

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use stead_model::allocation::AllocDeploymentStatus;
+use stead_model::plan::PlanAnnotations;
+use stead_model::{
+    AllocId, AllocMetric, Allocation, ClientStatus, DesiredStatus, EvalId, EvalStatus, EvalTrigger,
+    Evaluation, Job, NodeId, Plan, Timestamp,
+};
+
 use super::input::Input;
 use super::outcome::Outcome;
 use super::placer::{Placed, Placer, Wish};
 use super::reconcile::{Changes, Place, Reconciler, Stop, reason};
 use super::reschedule;
-use crate::model::allocation::AllocDeploymentStatus;
-use crate::model::plan::PlanAnnotations;
-use crate::model::{
-    AllocId, AllocMetric, Allocation, ClientStatus, DesiredStatus, EvalId, EvalStatus, EvalTrigger,
-    Evaluation, Job, NodeId, Plan, Timestamp,
-};
 
 /// Decides about a service or batch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
@@ -26,17 +27,17 @@ pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
 
 /// A plan in the making.
 #[derive(Debug)]
-pub(super) struct Draft<'a> {
-    pub(super) input: &'a Input<'a>,
-    pub(super) placer: Placer<'a>,
-    pub(super) now: Timestamp,
-    pub(super) outcome: Outcome,
+pub(crate) struct Draft<'a> {
+    pub(crate) input: &'a Input<'a>,
+    pub(crate) placer: Placer<'a>,
+    pub(crate) now: Timestamp,
+    pub(crate) outcome: Outcome,
     /// How many had to go, by the group they had to go for.
     preemptions: BTreeMap<String, u64>,
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(input: &'a Input<'a>, placer: Placer<'a>, now: Timestamp) -> Self {
+    pub(crate) fn new(input: &'a Input<'a>, placer: Placer<'a>, now: Timestamp) -> Self {
         let plan = Plan {
             eval_id: input.eval.id.clone(),
             priority: input.job.as_ref().map_or(input.eval.priority, |job| job.priority),
@@ -105,13 +106,13 @@ impl<'a> Draft<'a> {
     }
 
     /// An allocation as it becomes where it is.
-    pub(super) fn update(&mut self, alloc: Allocation) {
+    pub(crate) fn update(&mut self, alloc: Allocation) {
         let node = alloc.node_id.clone();
         self.outcome.plan.node_allocation.entry(node).or_default().push(alloc);
     }
 
     /// Ends an allocation. Its room must have been given to the placer before.
-    pub(super) fn stop(&mut self, stop: &Stop) {
+    pub(crate) fn stop(&mut self, stop: &Stop) {
         let mut ended = stop.alloc.detached();
         ended.desired_status = DesiredStatus::Stop;
         stop.reason.clone_into(&mut ended.desired_description);
@@ -126,7 +127,7 @@ impl<'a> Draft<'a> {
         self.outcome.plan.node_update.entry(node).or_default().push(ended);
     }
 
-    fn place(&mut self, place: &Place, deployment: &crate::model::DeploymentId) {
+    fn place(&mut self, place: &Place, deployment: &stead_model::DeploymentId) {
         if let Some(failed) = self.outcome.failed.get_mut(&place.group) {
             failed.coalesced_failures += 1;
             self.queue(&place.group);
@@ -158,7 +159,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    pub(super) fn fail(&mut self, group: &str, metrics: AllocMetric) {
+    pub(crate) fn fail(&mut self, group: &str, metrics: AllocMetric) {
         self.queue(group);
         self.outcome.failed.insert(group.to_owned(), metrics);
     }
@@ -167,7 +168,7 @@ impl<'a> Draft<'a> {
         *self.outcome.queued.entry(group.to_owned()).or_default() += 1;
     }
 
-    fn settle(&mut self, place: &Place, placed: Placed, deployment: &crate::model::DeploymentId) {
+    fn settle(&mut self, place: &Place, placed: Placed, deployment: &stead_model::DeploymentId) {
         let is_current =
             self.input.job.as_ref().is_some_and(|job| job.version == place.job.version);
         let mut alloc = self.allocation(&place.job, &place.group, place.name.clone(), placed);
@@ -190,7 +191,7 @@ impl<'a> Draft<'a> {
     }
 
     /// A new allocation, its room taken.
-    pub(super) fn allocation(
+    pub(crate) fn allocation(
         &mut self,
         job: &Arc<Job>,
         group: &str,
@@ -238,7 +239,7 @@ impl<'a> Draft<'a> {
         placed.preempted.iter().map(|victim| victim.id.clone()).collect()
     }
 
-    pub(super) fn finish(mut self) -> Outcome {
+    pub(crate) fn finish(mut self) -> Outcome {
         if !self.outcome.failed.is_empty() {
             let (class_eligibility, escaped) = self.placer.eligibility();
             let waiting = self.blocked(class_eligibility, escaped);
@@ -255,7 +256,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The evaluation that waits for room: a new one, or this one again.
-    pub(super) fn blocked(
+    pub(crate) fn blocked(
         &mut self,
         class_eligibility: BTreeMap<String, bool>,
         escaped_computed_class: bool,

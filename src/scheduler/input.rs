@@ -7,11 +7,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-
-use crate::model::hash::HashMap;
-use crate::model::job::JobType;
-use crate::model::usage::{Capacity, NodeUse};
-use crate::model::{
+use stead_model::hash::HashMap;
+use stead_model::job::JobType;
+use stead_model::usage::{Capacity, NodeUse};
+use stead_model::{
     AllocId, Allocation, Deployment, EvalId, EvalTrigger, Evaluation, Index, Job, JobKey, Node,
     NodeId, Timestamp, glob,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{AllocMetric, DeploymentId, Evaluation, Plan};
+use stead_model::{AllocMetric, DeploymentId, Evaluation, Plan};
 
 /// What was decided about an evaluation.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use stead_model::usage::{Capacity, NodeUse, Shortage, Sum};
+use stead_model::{Allocation, JobKey};
+
 use super::assign::Ask;
 use super::rank::as_f64;
-use crate::model::usage::{Capacity, NodeUse, Shortage, Sum};
-use crate::model::{Allocation, JobKey};
 
 /// How much lower a priority must be.
 const PRIORITY_GAP: i64 = 10;

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
+use stead_model::metric::NodeScore;
+use stead_model::usage::{Capacity, Sum};
+use stead_model::{Affinity, Job, Node, NodeId, TaskGroup};
 
 use super::constraint::Compiled;
 use super::input::Algorithm;
-use crate::model::metric::NodeScore;
-use crate::model::usage::{Capacity, Sum};
-use crate::model::{Affinity, Job, Node, NodeId, TaskGroup};
 
 /// The most that bin packing gives before it is brought to 0..1.
 const BINPACK_MAX: f64 = 18.0;

@@ -1,8 +1,8 @@
 //! ◆ When a failed allocation is replaced: how long the wait is, and whether there are attempts left.
 
-use crate::model::allocation::{ClientStatus, DesiredStatus, RescheduleEvent, RescheduleTracker};
-use crate::model::policy::ReschedulePolicy;
-use crate::model::{Allocation, Nanos, Timestamp};
+use stead_model::allocation::{ClientStatus, DesiredStatus, RescheduleEvent, RescheduleTracker};
+use stead_model::policy::ReschedulePolicy;
+use stead_model::{Allocation, Nanos, Timestamp};
 
 /// Earlier replacements that are remembered where attempts are not limited.
 const KEPT_EVENTS: usize = 5;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use stead_model::{Allocation, Job, Node, TaskGroup};
+
 use super::constraint::resolve;
 use super::distinct::PropertyUse;
 use super::input::Lookup;
-use crate::model::{Allocation, Job, Node, TaskGroup};
 
 /// All spreads of one group, the job's included.
 #[derive(Debug, Clone)]
@@ -32,7 +33,7 @@ impl Spreads {
         let spreads: Vec<_> = group.spreads.iter().chain(&job.spreads).collect();
         let weights: f64 = spreads.iter().map(|s| f64::from(s.weight)).sum();
         let count = small(group.count);
-        let one = |spread: &&crate::model::Spread| {
+        let one = |spread: &&stead_model::Spread| {
             let mut desired: BTreeMap<Option<String>, f64> = spread
                 .targets
                 .iter()

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use stead_model::job::JobType;
+use stead_model::plan::{DesiredUpdates, PlanAnnotations};
+use stead_model::{
+    Allocation, ClientStatus, EvalId, EvalTrigger, Evaluation, Job, Nanos, NodeId, TaskGroup,
+    Timestamp,
+};
+
 use super::generic::Draft;
 use super::input::Input;
 use super::outcome::Outcome;
 use super::placer::{Placer, Wish};
 use super::reconcile::{Set, Stop, by_node, ended_unheard, ran_successfully, reason};
-use super::{feasible, updated};
-use crate::model::job::JobType;
-use crate::model::plan::{DesiredUpdates, PlanAnnotations};
-use crate::model::{
-    Allocation, ClientStatus, EvalId, EvalTrigger, Evaluation, Job, Nanos, NodeId, TaskGroup,
-    Timestamp,
-};
+use super::{feasible, inplace};
 
 /// Decides about a system or sysbatch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
@@ -297,7 +298,7 @@ impl System<'_> {
         }
     }
 
-    fn exhausted(&mut self, group: &str, metrics: crate::model::AllocMetric) {
+    fn exhausted(&mut self, group: &str, metrics: stead_model::AllocMetric) {
         let Some(known) = self.draft.outcome.failed.get_mut(group) else {
             self.draft.fail(group, metrics);
             return;
@@ -338,7 +339,7 @@ impl System<'_> {
 }
 
 fn must_replace(job: &Job, group: &TaskGroup, alloc: &Allocation) -> bool {
-    alloc.job.as_ref().is_some_and(|old| updated::must_replace(old, job, &group.name))
+    alloc.job.as_ref().is_some_and(|old| inplace::must_replace(old, job, &group.name))
 }
 
 /// The last allocation on each node.

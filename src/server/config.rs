@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::gc::Thresholds;
-use super::heartbeats::Pace;
-use crate::model::Nanos;
-use crate::scheduler::Config as SchedulerConfig;
+use stead_model::Nanos;
+use stead_scheduler::Config as SchedulerConfig;
+
+use super::leader::gc::Thresholds;
+use super::leader::heartbeat::Pace;
 use crate::secrets::{KeyEncryptionKey, Keyring};
 
 /// A server's settings.

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
-
-use crate::model::{Job, JobStatus, Timestamp};
+use stead_model::{Job, JobStatus, Timestamp};
 
 /// More than this belongs into an artifact or a volume.
 const MAX_PAYLOAD: usize = 16 * 1024;
@@ -40,13 +39,13 @@ fn child(parent: &Job, id: String, now: Timestamp) -> Job {
 }
 
 /// The job that a launch of `parent` at `at` makes.
-pub(super) fn launched(parent: &Job, at: Timestamp, now: Timestamp) -> Job {
+pub(crate) fn launched(parent: &Job, at: Timestamp, now: Timestamp) -> Job {
     let id = format!("{}/periodic-{}", parent.id, at.0.div_euclid(1_000_000_000));
     Job { periodic: None, ..child(parent, id, now) }
 }
 
 /// The job that a dispatch of `parent` makes, or what the dispatch lacks. `unique` ends its ID.
-pub(super) fn dispatched(
+pub(crate) fn dispatched(
     parent: &Job,
     with: &Dispatch,
     unique: &str,
@@ -111,8 +110,9 @@ fn check(parent: &Job, with: &Dispatch) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use stead_model::policy::ParameterizedJobConfig;
+
     use super::*;
-    use crate::model::policy::ParameterizedJobConfig;
 
     fn form(payload: &str) -> Job {
         Job {

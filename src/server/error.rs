@@ -1,9 +1,10 @@
 //! ◇ Why something was not done.
 
-use crate::raft::{MembershipError, ProposeError};
+use stead_raft::{MembershipError, ProposeError};
+use stead_state::Refusal;
+use stead_sys::error::Kind;
+
 use crate::secrets::KeyringError;
-use crate::state::Refusal;
-use crate::sys::report::Kind;
 
 /// Why something was not done. The texts are Nomad's where clients match them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,15 +54,15 @@ impl ServerError {
     }
 
     /// Whether the same may be agreed on a moment later, though nobody does anything differently.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(crate) fn may_pass(&self) -> bool {
         matches!(self, Self::Propose(error) if matches!(error.kind(), Kind::Unavailable | Kind::Busy))
     }
 
-    pub(super) fn job_not_found() -> Self {
+    pub(crate) fn job_not_found() -> Self {
         Self::NotFound("job not found".to_owned())
     }
 
-    pub(super) fn node_not_found() -> Self {
+    pub(crate) fn node_not_found() -> Self {
         Self::NotFound("node not found".to_owned())
     }
 }

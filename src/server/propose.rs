@@ -2,15 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use stead_model::{DeploymentId, EvalId, Index};
+use stead_state::{Intent, Reply, State};
+
 use super::error::ServerError;
-use super::evals;
-use super::leader::Loops;
-use super::nodes;
-use super::rollouts;
-use super::touched::{Touched, expect};
+use super::leader::triggers::{Touched, expect};
+use super::leader::{Loops, deployment_watcher, evals, heartbeat};
 use super::{Server, scheduler_config};
-use crate::model::{DeploymentId, EvalId, Index};
-use crate::state::{Intent, Reply, State};
 
 /// What became of an intention.
 #[derive(Debug, Clone, PartialEq)]
@@ -23,7 +21,7 @@ pub struct Proposed {
 
 impl Proposed {
     /// The job's index, version and the evaluation, if the reply is about a job.
-    pub(super) fn job(&self) -> (Index, u64, Option<EvalId>) {
+    pub(crate) fn job(&self) -> (Index, u64, Option<EvalId>) {
         match &self.reply {
             Reply::Job { job_modify_index, version, eval_id } => {
                 (*job_modify_index, *version, eval_id.clone())
@@ -57,21 +55,21 @@ impl Server {
 
     /// Tells the loops. Waits where a mailbox is full: a hint is never lost.
     async fn tell(&self, loops: &Loops, touched: Touched, state: &State) {
-        let mut events: Vec<evals::Event> = Vec::new();
+        let mut events: Vec<evals::runner::Event> = Vec::new();
         if let Some(key) = touched.purged {
-            events.push(evals::Event::Purged(key));
+            events.push(evals::runner::Event::Purged(key));
         }
         let known = touched.evals.iter().filter_map(|id| state.eval(id).cloned());
-        events.extend(known.map(evals::Event::Eval));
+        events.extend(known.map(evals::runner::Event::Eval));
         for id in &touched.gained {
             if let Some(node) = state.node(id).filter(|node| node.is_ready()) {
                 let class = node.computed_class.clone();
-                events.push(evals::Event::Gained(class, state.index()));
+                events.push(evals::runner::Event::Gained(class, state.index()));
             }
         }
         if touched.settings {
             let paused = scheduler_config(state).pause_eval_broker;
-            events.push(evals::Event::Settings { paused });
+            events.push(evals::runner::Event::Settings { paused });
         }
         // A loop that has ended needs no hints: its successor looks at everything.
         for event in events {
@@ -79,13 +77,15 @@ impl Server {
         }
         for id in touched.nodes {
             let known = state.node(&id).map(|node| node.status);
-            let _ended = loops.nodes.send(nodes::Event::Changed(id, known)).await.is_err();
+            let _ended =
+                loops.nodes.send(heartbeat::runner::Event::Changed(id, known)).await.is_err();
         }
         if let Some(key) = touched.periodic {
             let _ended = loops.launches.send(key).await.is_err();
         }
         for id in dedup(touched.deployments) {
-            let _ended = loops.rollouts.send(rollouts::Event::Look(id)).await.is_err();
+            let _ended =
+                loops.rollouts.send(deployment_watcher::runner::Event::Look(id)).await.is_err();
         }
         let flags = &loops.flags;
         if touched.begins_drain {

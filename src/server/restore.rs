@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use stead_model::{Index, Manifest, StoredRow, Timestamp};
+use stead_state::restore::Part;
+use stead_state::{Intent, Restoration, State, Table};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Server, ServerError};
-use crate::model::{Index, Manifest, StoredRow, Timestamp};
 use crate::secrets;
-use crate::state::restoration::Part;
-use crate::state::{Intent, Restoration, State, Table};
 
 /// How long the loops may take to begin again.
 const BEGIN_AGAIN: Duration = Duration::from_secs(10);
@@ -29,9 +29,9 @@ pub struct Restorable {
 
 /// The leader's loops rest from when `begun` is told until the other end of `over` is dropped.
 #[derive(Debug)]
-pub(super) struct Pause {
-    pub(super) begun: oneshot::Sender<()>,
-    pub(super) over: oneshot::Receiver<()>,
+pub(crate) struct Pause {
+    pub(crate) begun: oneshot::Sender<()>,
+    pub(crate) over: oneshot::Receiver<()>,
 }
 
 impl Server {
@@ -60,7 +60,7 @@ impl Server {
             let StoredRow(table, key, value) = row?;
             let Some(table) = Table::named(&table) else { continue };
             let read = state.restore_row(table, &key, value.get());
-            read.map_err(|error| ServerError::Invalid(crate::sys::report::chain(&error)))?;
+            read.map_err(|error| ServerError::Invalid(stead_sys::error::chain(&error)))?;
         }
         let keyring = self.keyring();
         let mut opened = Vec::new();
@@ -98,7 +98,7 @@ impl Server {
         let asked = self.inner.pauses.send(Pause { begun, over }).await;
         asked.map_err(|_| ServerError::NoLeader)?;
         has_begun.await.map_err(|_| ServerError::NoLeader)?;
-        let id = crate::sys::ids::uuid();
+        let id = stead_sys::ids::uuid();
         let restored = self.replace(&id, &snapshot, &mut rows).await;
         if restored.is_err() {
             // Whoever leads next does it otherwise.

@@ -4,31 +4,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-
-use super::error::ServerError;
-use super::eval_broker::{Delivery, WaiterId};
-use super::snapshot::Snapshot;
-use super::{Server, evals, now, scheduler_config};
-use crate::model::job::JobType;
-use crate::model::{
+use stead_model::job::JobType;
+use stead_model::{
     EvalId, EvalStatus, EvalTrigger, Evaluation, Index, Job, JobKey, Nanos, Plan, PlanResult,
     Timestamp,
 };
-use crate::scheduler::{Outcome, schedule};
-use crate::state::{FirstPlan, Intent, Reply};
-use crate::sys::tasks::Stop;
+use stead_scheduler::{Outcome, schedule};
+use stead_state::{FirstPlan, Intent, Reply};
+use stead_sys::tasks::Stop;
+use tokio::sync::mpsc;
+
+use super::error::ServerError;
+use super::leader::evals;
+use super::leader::evals::eval_broker::{Delivery, WaiterId};
+use super::scheduler_view::Snapshot;
+use super::{Server, now, scheduler_config};
 
 /// Takes evaluations until it is told to stop.
-pub(super) async fn run(
+pub(crate) async fn run(
     server: Server,
     id: WaiterId,
     mut deliveries: mpsc::Receiver<Delivery>,
-    broker: mpsc::Sender<evals::Event>,
+    broker: mpsc::Sender<evals::runner::Event>,
     stop: Stop,
 ) {
     loop {
-        if broker.send(evals::Event::Dequeue(id)).await.is_err() {
+        if broker.send(evals::runner::Event::Dequeue(id)).await.is_err() {
             return;
         }
         let delivery = tokio::select! {
@@ -39,14 +40,14 @@ pub(super) async fn run(
         };
         let Some(Delivery { eval, token }) = delivery else { return };
         let answer = match process(&server, &eval).await {
-            Ok(()) => evals::Event::Ack(eval.id.clone(), token),
+            Ok(()) => evals::runner::Event::Ack(eval.id.clone(), token),
             Err(error) if error.may_pass() => {
                 tracing::debug!(eval = %eval.id, job = %eval.job_id, %error, "an evaluation waits");
-                evals::Event::Postpone(eval.id.clone(), token)
+                evals::runner::Event::Postpone(eval.id.clone(), token)
             }
             Err(error) => {
                 tracing::warn!(eval = %eval.id, job = %eval.job_id, %error, "an evaluation is tried again");
-                evals::Event::Nack(eval.id.clone(), token)
+                evals::runner::Event::Nack(eval.id.clone(), token)
             }
         };
         if broker.send(answer).await.is_err() {
@@ -94,8 +95,8 @@ fn decide(
 ) -> Outcome {
     let config = scheduler_config(&snapshot.0);
     let input = snapshot.input(eval, job, &config, &server.inner.node_sets);
-    let start = crate::sys::clock::monotonic();
-    let mut outcome = schedule(&input, crate::sys::ids::random_u64(), now());
+    let start = stead_sys::clock::monotonic();
+    let mut outcome = schedule(&input, stead_sys::ids::random_u64(), now());
     stamp(&mut outcome, start.elapsed());
     outcome
 }
@@ -155,7 +156,7 @@ fn preemption_evals(plan: &Plan, eval: &Evaluation) -> Vec<Evaluation> {
     jobs.sort_by(|a, b| a.0.cmp(&b.0));
     jobs.dedup_by(|a, b| a.0 == b.0);
     let follow = |(key, job): (JobKey, Option<Arc<Job>>)| Evaluation {
-        id: EvalId::from(crate::sys::ids::uuid()),
+        id: EvalId::from(stead_sys::ids::uuid()),
         namespace: key.namespace.to_string(),
         job_id: key.id.to_string(),
         priority: job.as_ref().map_or(50, |job| job.priority),
@@ -199,7 +200,7 @@ fn settled(eval: &Evaluation, outcome: &Outcome, now: Timestamp) -> Evaluation {
 async fn give_up(server: &Server, eval: &Evaluation) -> Result<(), ServerError> {
     let now = now();
     let blocked = Evaluation {
-        id: EvalId::from(crate::sys::ids::uuid()),
+        id: EvalId::from(stead_sys::ids::uuid()),
         status: EvalStatus::Blocked,
         triggered_by: EvalTrigger::MaxPlanAttempts,
         status_description: "created due to placement conflicts".to_owned(),
@@ -222,7 +223,7 @@ async fn give_up(server: &Server, eval: &Evaluation) -> Result<(), ServerError> 
 impl Server {
     /// Decides about a job that is not registered yet, so that one entry of the log holds both. None where more than
     /// that is to be done, or something of the job is there: then a worker looks at its evaluation.
-    pub(super) fn plan_ahead(&self, job: &Arc<Job>, eval: &Evaluation) -> Option<FirstPlan> {
+    pub(crate) fn plan_ahead(&self, job: &Arc<Job>, eval: &Evaluation) -> Option<FirstPlan> {
         let snapshot = Snapshot(self.state());
         let is_paused = scheduler_config(&snapshot.0).pause_eval_broker;
         if !self.is_leading() || is_paused || snapshot.knows(&job.key()) {
@@ -236,7 +237,7 @@ impl Server {
     }
 
     /// A snapshot that has seen `index`.
-    async fn state_at(&self, index: Index) -> Arc<crate::state::State> {
+    async fn state_at(&self, index: Index) -> Arc<stead_state::State> {
         let state = self.state();
         if state.index() >= index {
             return state;

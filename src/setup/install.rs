@@ -7,14 +7,14 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use stead_sys::command::command;
+use stead_sys::fs::write_atomic;
+use stead_sys::remove_tree;
 
 use super::plan::{
     BINARY, CONFIG, CONFIG_DIR, DATA, DROP_INS, Found, Goal, PACKAGED, PACKAGED_UNIT, Step, UNIT,
 };
 use crate::agent;
-use crate::sys::command::command;
-use crate::sys::fs::write_atomic;
-use crate::sys::tree;
 
 /// What is there, for who wants `goal`. An error where nothing can be installed.
 pub fn look(goal: &Goal) -> anyhow::Result<Found> {
@@ -75,7 +75,7 @@ pub fn carry_out(step: &Step) -> anyhow::Result<()> {
         Step::Delete(path) => {
             let path = Path::new(path);
             let is_tree = path.is_dir() && !path.is_symlink();
-            let deleted = if is_tree { tree::remove(path) } else { fs::remove_file(path) };
+            let deleted = if is_tree { remove_tree::remove(path) } else { fs::remove_file(path) };
             let is_empty = || fs::read_dir(path).is_ok_and(|mut left| left.next().is_none());
             match deleted {
                 // A disk of its own is mounted there, and stays.

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use sha2::Digest as _;
-
-use crate::model::acl::{
+use stead_model::acl::{
     ANONYMOUS, Access, AclPolicy, AclRole, AclToken, Denied, Own, RoleLink, TokenType,
 };
-use crate::model::{Index, Timestamp};
+use stead_model::{Index, Timestamp};
 
 use super::key::RowKey;
 use super::tables::State;
@@ -17,14 +16,14 @@ type Hash = [u8; 32];
 
 /// Who may do what.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct AclTables {
-    pub(super) policies: OrdMap<Arc<str>, Arc<AclPolicy>>,
-    pub(super) roles: OrdMap<Arc<str>, Arc<AclRole>>,
+pub(crate) struct AclTables {
+    pub(crate) policies: OrdMap<Arc<str>, Arc<AclPolicy>>,
+    pub(crate) roles: OrdMap<Arc<str>, Arc<AclRole>>,
     tokens: OrdMap<Arc<str>, Arc<AclToken>>,
     /// Accessors by the hash of their secret, so that the time of a search tells nothing of secrets that are near.
     by_secret: OrdMap<Hash, Arc<str>>,
     /// When the first token of an operator was made; 0 when none was.
-    pub(super) bootstrap: Index,
+    pub(crate) bootstrap: Index,
 }
 
 fn hash(secret: &str) -> Hash {
@@ -32,19 +31,19 @@ fn hash(secret: &str) -> Hash {
 }
 
 impl AclTables {
-    pub(super) fn put_policy(&mut self, policy: AclPolicy) -> Arc<AclPolicy> {
+    pub(crate) fn put_policy(&mut self, policy: AclPolicy) -> Arc<AclPolicy> {
         let policy = Arc::new(policy);
         self.policies.insert(policy.name.as_str().into(), Arc::clone(&policy));
         policy
     }
 
-    pub(super) fn put_role(&mut self, role: AclRole) -> Arc<AclRole> {
+    pub(crate) fn put_role(&mut self, role: AclRole) -> Arc<AclRole> {
         let role = Arc::new(role);
         self.roles.insert(role.id.as_str().into(), Arc::clone(&role));
         role
     }
 
-    pub(super) fn put_token(&mut self, token: AclToken) -> Arc<AclToken> {
+    pub(crate) fn put_token(&mut self, token: AclToken) -> Arc<AclToken> {
         let accessor: Arc<str> = token.accessor_id.as_str().into();
         let token = Arc::new(token);
         self.by_secret.insert(hash(token.secret_id.reveal()), Arc::clone(&accessor));
@@ -52,18 +51,18 @@ impl AclTables {
         token
     }
 
-    pub(super) fn remove_token(&mut self, accessor: &str) -> Option<Arc<AclToken>> {
+    pub(crate) fn remove_token(&mut self, accessor: &str) -> Option<Arc<AclToken>> {
         let token = self.tokens.remove(accessor)?;
         self.by_secret.remove(&hash(token.secret_id.reveal()));
         Some(token)
     }
 
-    pub(super) fn token(&self, accessor: &str) -> Option<&Arc<AclToken>> {
+    pub(crate) fn token(&self, accessor: &str) -> Option<&Arc<AclToken>> {
         self.tokens.get(accessor)
     }
 
     /// The names of all its rows.
-    pub(super) fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
+    pub(crate) fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
         let bootstrap = (self.bootstrap > 0).then_some(RowKey::AclBootstrap);
         let policies = self.policies.keys().cloned().map(RowKey::AclPolicy);
         let roles = self.roles.keys().cloned().map(RowKey::AclRole);

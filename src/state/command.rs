@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use super::restoration::Restoration;
-use crate::model::acl::{AclPolicy, AclRole, AclToken};
-use crate::model::allocation::DesiredTransition;
-use crate::model::job::JobSubmission;
-use crate::model::node::{DrainMetadata, DrainStrategy, Eligibility, NodeEvent};
-use crate::model::plan::DeploymentStatusUpdate;
-use crate::model::root_key::Rotation;
-use crate::model::{
+use stead_model::acl::{AclPolicy, AclRole, AclToken};
+use stead_model::allocation::DesiredTransition;
+use stead_model::job::JobSubmission;
+use stead_model::node::{DrainMetadata, DrainStrategy, Eligibility, NodeEvent};
+use stead_model::plan::DeploymentStatusUpdate;
+use stead_model::root_key::Rotation;
+use stead_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Index, Job, JobKey, KeyId,
     Node, NodeId, NodeStatus, Plan, PlanResult, RootKey, Sealed, Timestamp, VariableKey,
     VariableLock, VariableMetadata,
 };
+
+use super::restore::Restoration;
 
 /// An intention, with the time at which it was proposed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -436,7 +436,6 @@ pub struct NodeDrain {
 
 /// Tables whose rows are plain JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants are Nomad's nouns")]
 pub enum RowTable {
     Namespaces,
     NodePools,
@@ -453,7 +452,7 @@ pub enum RowTable {
 
 impl RowTable {
     /// How many there are: up to the last.
-    pub(super) const COUNT: usize = Self::Salts as usize + 1;
+    pub(crate) const COUNT: usize = Self::Salts as usize + 1;
 }
 
 /// What became of a command.

@@ -12,8 +12,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OptionalExtension as _, Transaction, params};
-
-use crate::sys::report::Kind;
+use stead_sys::error::Kind;
 
 use super::key::{RowKey, Table};
 use super::row::RowError;
@@ -307,8 +306,8 @@ fn signed(index: u64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::apply::random_log;
-    use crate::state::{Command, apply};
+    use crate::apply::random_log;
+    use crate::{Command, apply};
 
     fn apply_all(state: &mut State, commands: &[Command]) -> Vec<RowKey> {
         let mut rows = Vec::new();

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-
-use crate::model::acl::{AclPolicy, AclRole, AclToken, Secret};
-use crate::model::event::Event;
-use crate::model::{
+use stead_model::acl::{AclPolicy, AclRole, AclToken, Secret};
+use stead_model::event::Event;
+use stead_model::{
     Allocation, Deployment, Evaluation, Index, Job, JobKey, Node, SealedVariable,
     ServiceRegistration, VariableMetadata,
 };
@@ -18,7 +17,6 @@ use super::row::Row;
 
 /// The row that changed: as it is now, or as it was before it was removed.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(missing_docs, reason = "the variants are Nomad's nouns")]
 pub enum Object {
     Node(Arc<Node>),
     Job(Arc<Job>),
@@ -104,7 +102,7 @@ pub struct StateEvent {
 
 impl StateEvent {
     /// The event of a change, if it is one that subscribers are told of.
-    pub(super) fn of(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
+    pub(crate) fn of(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
         let told = match (&change.object, &change.row) {
             (Object::Row(_), RowKey::Row(super::command::RowTable::NodePools, _)) => true,
             (Object::Row(_) | Object::None, _) => false,

@@ -7,7 +7,7 @@ use imbl::OrdSet;
 
 /// Values under keys; a clone shares all of it.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Grouped<K: Ord + Clone + Hash, V: Ord + Clone + Hash>(OrdSet<(K, V)>);
+pub(crate) struct Grouped<K: Ord + Clone + Hash, V: Ord + Clone + Hash>(OrdSet<(K, V)>);
 
 impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash> Default for Grouped<K, V> {
     fn default() -> Self {
@@ -16,23 +16,23 @@ impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash> Default for Grouped<K, V> {
 }
 
 impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash + Default> Grouped<K, V> {
-    pub(super) fn insert(&mut self, key: K, value: V) {
+    pub(crate) fn insert(&mut self, key: K, value: V) {
         self.0.insert((key, value));
     }
 
-    pub(super) fn remove(&mut self, key: K, value: V) {
+    pub(crate) fn remove(&mut self, key: K, value: V) {
         self.0.remove(&(key, value));
     }
 
     /// The values under `key`, in order. The default value must be the least one.
-    pub(super) fn of<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
+    pub(crate) fn of<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
         let key = key.clone();
         let from = (key.clone(), V::default());
         self.0.range(from..).take_while(move |(other, _)| *other == key).map(|(_, value)| value)
     }
 
     /// Every key with each of its values, in order.
-    pub(super) fn pairs(&self) -> impl Iterator<Item = &(K, V)> {
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = &(K, V)> {
         self.0.iter()
     }
 }

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::model::{AllocId, DeploymentId, EvalId, Index, JobKey, KeyId, NodeId, VariableKey};
+use stead_model::{AllocId, DeploymentId, EvalId, Index, JobKey, KeyId, NodeId, VariableKey};
 
 use super::command::RowTable;
 
 /// A table of the state. Each has its own last index, which blocking queries on lists wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the variants are Nomad's nouns")]
 pub enum Table {
     Nodes,
     Jobs,
@@ -132,7 +131,7 @@ impl Table {
         }
     }
 
-    pub(super) fn slot(self) -> usize {
+    pub(crate) fn slot(self) -> usize {
         self as usize
     }
 }
@@ -165,7 +164,6 @@ pub struct VersionKey {
 
 /// A row.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the variants are Nomad's nouns")]
 pub enum RowKey {
     Node(NodeId),
     Job(JobKey),
@@ -241,7 +239,7 @@ impl RowKey {
 }
 
 /// The row of the cluster's facts that tells when the first token of an operator was made.
-pub(super) const ACL_BOOTSTRAP: &str = "acl_bootstrap";
+pub(crate) const ACL_BOOTSTRAP: &str = "acl_bootstrap";
 
 /// `namespace/job`. A job's ID may hold slashes, so those of the namespace (which should have none) are escaped.
 fn job_text(key: &JobKey) -> String {
@@ -249,6 +247,6 @@ fn job_text(key: &JobKey) -> String {
 }
 
 /// The key of a job's row in tables of plain rows.
-pub(super) fn job_row_key(key: &JobKey) -> String {
+pub(crate) fn job_row_key(key: &JobKey) -> String {
     format!("{}/{}", key.namespace, key.id)
 }

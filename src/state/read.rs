@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::model::job::{JobSubmission, JobSummary};
-use crate::model::usage::NodeUse;
-use crate::model::{
+use stead_model::job::{JobSubmission, JobSummary};
+use stead_model::usage::NodeUse;
+use stead_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Index, Job, JobKey, Node,
     NodeId, ServiceKey, Timestamp,
 };
@@ -84,7 +84,7 @@ impl State {
     }
 
     /// The versions of one creation of a job, oldest first.
-    pub(super) fn versions_of(&self, key: &JobKey, created: Index) -> Vec<&Arc<Job>> {
+    pub(crate) fn versions_of(&self, key: &JobKey, created: Index) -> Vec<&Arc<Job>> {
         let version = |version| VersionKey { job: key.clone(), created, version };
         self.versions.range(version(0)..=version(u64::MAX)).map(|(_, job)| job).collect()
     }

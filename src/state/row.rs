@@ -6,12 +6,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-
-use crate::model::{Allocation, Index, Job, JobKey, StoredRow, compact};
+use stead_model::{Allocation, Index, Job, JobKey, StoredRow, sparse_json};
 
 use super::command::RowTable;
 use super::key::{ACL_BOOTSTRAP, RowKey, Table, VersionKey};
-use super::restoration::Part;
+use super::restore::Part;
 use super::tables::{State, version_key};
 
 /// A plain row: JSON with the indexes at which it was made and last changed, which it also holds itself.
@@ -35,7 +34,7 @@ impl Row {
     }
 
     /// The rows that are always there.
-    pub(super) fn built_in() -> impl Iterator<Item = (RowTable, Arc<str>, Self)> {
+    pub(crate) fn built_in() -> impl Iterator<Item = (RowTable, Arc<str>, Self)> {
         let pool = |name: &str, description: &str| json!({ "Name": name, "Description": description, "Meta": null, "SchedulerConfiguration": null });
         let rows = [
             (
@@ -153,12 +152,12 @@ impl State {
             Table::Jobs => drop(self.insert_job(parse(table, key, value)?)),
             Table::JobVersions => self.insert_version(Arc::new(parse::<Job>(table, key, value)?)),
             Table::JobSubmissions => {
-                let row: crate::model::job::JobSubmission = parse(table, key, value)?;
+                let row: stead_model::job::JobSubmission = parse(table, key, value)?;
                 let job = JobKey::new(row.namespace.as_str(), row.job_id.as_str());
                 self.submissions.insert((job, row.version), Arc::new(row));
             }
             Table::JobSummaries => {
-                let row: crate::model::job::JobSummary = parse(table, key, value)?;
+                let row: stead_model::job::JobSummary = parse(table, key, value)?;
                 let job = JobKey::new(row.namespace.as_str(), row.job_id.as_str());
                 self.summaries.insert(job, Arc::new(row));
             }
@@ -222,7 +221,7 @@ impl State {
 
     /// Links an allocation with its version of the job, if that is known. One that was planned before its job was
     /// registered names no creation.
-    pub(super) fn attach(&self, alloc: Allocation) -> Allocation {
+    pub(crate) fn attach(&self, alloc: Allocation) -> Allocation {
         if alloc.job.is_some() {
             return alloc;
         }
@@ -243,7 +242,7 @@ impl State {
 fn text<T: Serialize + ?Sized>(row: &T) -> String {
     // Fails only for maps whose keys are no strings and for floats that are no numbers; JSON came in, so
     // there are neither.
-    compact::text(row).unwrap_or_default()
+    sparse_json::text(row).unwrap_or_default()
 }
 
 fn parse<T: DeserializeOwned>(table: Table, key: &str, value: &str) -> Result<T, RowError> {

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-
-use crate::model::job::{JobSubmission, JobSummary};
-use crate::model::usage::NodeUse;
-use crate::model::{
+use stead_model::job::{JobSubmission, JobSummary};
+use stead_model::usage::NodeUse;
+use stead_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Index, Job, JobKey, KeyId,
     Node, NodeId, RootKey, SealedVariable, ServiceKey, VariableKey,
 };
@@ -15,7 +14,7 @@ use super::acl::AclTables;
 use super::command::RowTable;
 use super::index::Grouped;
 use super::key::{Table, VersionKey};
-use super::restoration::Part;
+use super::restore::Part;
 use super::row::Row;
 
 /// The rows of a plain table, by key.
@@ -25,39 +24,39 @@ type Rows = OrdMap<Arc<str>, Arc<Row>>;
 /// a snapshot. Only [`super::apply()`] makes the next one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct State {
-    pub(super) index: Index,
-    pub(super) table_indexes: [Index; Table::ALL.len()],
-    pub(super) cluster_id: Option<Arc<str>>,
-    pub(super) nodes: OrdMap<NodeId, Arc<Node>>,
-    pub(super) jobs: OrdMap<JobKey, Arc<Job>>,
+    pub(crate) index: Index,
+    pub(crate) table_indexes: [Index; Table::ALL.len()],
+    pub(crate) cluster_id: Option<Arc<str>>,
+    pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,
+    pub(crate) jobs: OrdMap<JobKey, Arc<Job>>,
     /// Every version that is kept, the current one too.
-    pub(super) versions: OrdMap<VersionKey, Arc<Job>>,
-    pub(super) submissions: OrdMap<(JobKey, u64), Arc<JobSubmission>>,
-    pub(super) summaries: OrdMap<JobKey, Arc<JobSummary>>,
-    pub(super) evals: OrdMap<EvalId, Arc<Evaluation>>,
-    pub(super) allocs: OrdMap<AllocId, Arc<Allocation>>,
-    pub(super) deployments: OrdMap<DeploymentId, Arc<Deployment>>,
+    pub(crate) versions: OrdMap<VersionKey, Arc<Job>>,
+    pub(crate) submissions: OrdMap<(JobKey, u64), Arc<JobSubmission>>,
+    pub(crate) summaries: OrdMap<JobKey, Arc<JobSummary>>,
+    pub(crate) evals: OrdMap<EvalId, Arc<Evaluation>>,
+    pub(crate) allocs: OrdMap<AllocId, Arc<Allocation>>,
+    pub(crate) deployments: OrdMap<DeploymentId, Arc<Deployment>>,
     /// Plain rows, by table.
     rows: [Rows; RowTable::COUNT],
-    pub(super) root_keys: OrdMap<KeyId, Arc<RootKey>>,
-    pub(super) variables: OrdMap<VariableKey, Arc<SealedVariable>>,
-    pub(super) acl: AclTables,
+    pub(crate) root_keys: OrdMap<KeyId, Arc<RootKey>>,
+    pub(crate) variables: OrdMap<VariableKey, Arc<SealedVariable>>,
+    pub(crate) acl: AclTables,
     /// A snapshot that comes, part by part; in the first is nothing but its name.
-    pub(super) restoration: OrdMap<u32, Arc<Part>>,
-    pub(super) children: Grouped<JobKey, Arc<str>>,
-    pub(super) evals_of_job: Grouped<JobKey, EvalId>,
-    pub(super) deployments_of_job: Grouped<JobKey, DeploymentId>,
-    pub(super) allocs_of_job: Grouped<JobKey, AllocId>,
-    pub(super) allocs_of_eval: Grouped<EvalId, AllocId>,
-    pub(super) allocs_of_deployment: Grouped<DeploymentId, AllocId>,
-    pub(super) allocs_of_node: Grouped<NodeId, AllocId>,
+    pub(crate) restoration: OrdMap<u32, Arc<Part>>,
+    pub(crate) children: Grouped<JobKey, Arc<str>>,
+    pub(crate) evals_of_job: Grouped<JobKey, EvalId>,
+    pub(crate) deployments_of_job: Grouped<JobKey, DeploymentId>,
+    pub(crate) allocs_of_job: Grouped<JobKey, AllocId>,
+    pub(crate) allocs_of_eval: Grouped<EvalId, AllocId>,
+    pub(crate) allocs_of_deployment: Grouped<DeploymentId, AllocId>,
+    pub(crate) allocs_of_node: Grouped<NodeId, AllocId>,
     /// The catalogue: who offers each service.
-    pub(super) allocs_of_service: Grouped<ServiceKey, AllocId>,
+    pub(crate) allocs_of_service: Grouped<ServiceKey, AllocId>,
     /// Of those the ones that are not terminal.
-    pub(super) live_of_node: Grouped<NodeId, AllocId>,
-    pub(super) live_of_job: Grouped<JobKey, AllocId>,
+    pub(crate) live_of_node: Grouped<NodeId, AllocId>,
+    pub(crate) live_of_job: Grouped<JobKey, AllocId>,
     /// What is taken on each node, by allocations that their node has not ended.
-    pub(super) node_use: OrdMap<NodeId, Arc<NodeUse>>,
+    pub(crate) node_use: OrdMap<NodeId, Arc<NodeUse>>,
 }
 
 impl Default for State {
@@ -106,22 +105,22 @@ impl State {
         state
     }
 
-    pub(super) fn touch(&mut self, table: Table) {
+    pub(crate) fn touch(&mut self, table: Table) {
         self.table_indexes[table.slot()] = self.index;
     }
 
-    pub(super) fn insert_node(&mut self, node: Node) -> Arc<Node> {
+    pub(crate) fn insert_node(&mut self, node: Node) -> Arc<Node> {
         let node = Arc::new(node);
         self.nodes.insert(node.id.clone(), Arc::clone(&node));
         node
     }
 
-    pub(super) fn remove_node(&mut self, id: &NodeId) -> Option<Arc<Node>> {
+    pub(crate) fn remove_node(&mut self, id: &NodeId) -> Option<Arc<Node>> {
         self.nodes.remove(id)
     }
 
     /// Makes `job` the current version.
-    pub(super) fn insert_job(&mut self, job: Job) -> Arc<Job> {
+    pub(crate) fn insert_job(&mut self, job: Job) -> Arc<Job> {
         let job = Arc::new(job);
         let key = job.key();
         if let Some(parent) = parent_key(&job) {
@@ -133,7 +132,7 @@ impl State {
     }
 
     /// Takes the job out, but not its versions.
-    pub(super) fn remove_job(&mut self, key: &JobKey) -> Option<Arc<Job>> {
+    pub(crate) fn remove_job(&mut self, key: &JobKey) -> Option<Arc<Job>> {
         let job = self.jobs.remove(key)?;
         if let Some(parent) = parent_key(&job) {
             self.children.remove(parent, Arc::clone(&key.id));
@@ -142,37 +141,37 @@ impl State {
     }
 
     /// Adds a version that is not the current one.
-    pub(super) fn insert_version(&mut self, job: Arc<Job>) {
+    pub(crate) fn insert_version(&mut self, job: Arc<Job>) {
         self.versions.insert(version_key(&job), job);
     }
 
-    pub(super) fn insert_eval(&mut self, eval: Evaluation) -> Arc<Evaluation> {
+    pub(crate) fn insert_eval(&mut self, eval: Evaluation) -> Arc<Evaluation> {
         let eval = Arc::new(eval);
         self.evals_of_job.insert(eval.job_key(), eval.id.clone());
         self.evals.insert(eval.id.clone(), Arc::clone(&eval));
         eval
     }
 
-    pub(super) fn remove_eval(&mut self, id: &EvalId) -> Option<Arc<Evaluation>> {
+    pub(crate) fn remove_eval(&mut self, id: &EvalId) -> Option<Arc<Evaluation>> {
         let eval = self.evals.remove(id)?;
         self.evals_of_job.remove(eval.job_key(), id.clone());
         Some(eval)
     }
 
-    pub(super) fn insert_deployment(&mut self, deployment: Deployment) -> Arc<Deployment> {
+    pub(crate) fn insert_deployment(&mut self, deployment: Deployment) -> Arc<Deployment> {
         let deployment = Arc::new(deployment);
         self.deployments_of_job.insert(deployment.job_key(), deployment.id.clone());
         self.deployments.insert(deployment.id.clone(), Arc::clone(&deployment));
         deployment
     }
 
-    pub(super) fn remove_deployment(&mut self, id: &DeploymentId) -> Option<Arc<Deployment>> {
+    pub(crate) fn remove_deployment(&mut self, id: &DeploymentId) -> Option<Arc<Deployment>> {
         let deployment = self.deployments.remove(id)?;
         self.deployments_of_job.remove(deployment.job_key(), id.clone());
         Some(deployment)
     }
 
-    pub(super) fn insert_alloc(&mut self, alloc: Allocation) -> Arc<Allocation> {
+    pub(crate) fn insert_alloc(&mut self, alloc: Allocation) -> Arc<Allocation> {
         let alloc = Arc::new(alloc);
         if let Some(old) = self.allocs.insert(alloc.id.clone(), Arc::clone(&alloc)) {
             self.unlink_alloc(&old);
@@ -196,7 +195,7 @@ impl State {
         alloc
     }
 
-    pub(super) fn remove_alloc(&mut self, id: &AllocId) -> Option<Arc<Allocation>> {
+    pub(crate) fn remove_alloc(&mut self, id: &AllocId) -> Option<Arc<Allocation>> {
         let alloc = self.allocs.remove(id)?;
         self.unlink_alloc(&alloc);
         Some(alloc)
@@ -229,25 +228,25 @@ impl State {
         }
     }
 
-    pub(super) fn plain(&self, table: RowTable) -> &Rows {
+    pub(crate) fn plain(&self, table: RowTable) -> &Rows {
         &self.rows[table as usize]
     }
 
-    pub(super) fn plain_mut(&mut self, table: RowTable) -> &mut Rows {
+    pub(crate) fn plain_mut(&mut self, table: RowTable) -> &mut Rows {
         &mut self.rows[table as usize]
     }
 
-    pub(super) fn insert_row(&mut self, table: RowTable, key: Arc<str>, row: Row) -> Arc<Row> {
+    pub(crate) fn insert_row(&mut self, table: RowTable, key: Arc<str>, row: Row) -> Arc<Row> {
         let row = Arc::new(row);
         self.plain_mut(table).insert(key, Arc::clone(&row));
         row
     }
 
-    pub(super) fn insert_root_key(&mut self, key: RootKey) {
+    pub(crate) fn insert_root_key(&mut self, key: RootKey) {
         self.root_keys.insert(key.id.clone(), Arc::new(key));
     }
 
-    pub(super) fn insert_variable(&mut self, variable: SealedVariable) -> Arc<SealedVariable> {
+    pub(crate) fn insert_variable(&mut self, variable: SealedVariable) -> Arc<SealedVariable> {
         let variable = Arc::new(variable);
         self.variables.insert(variable.metadata.key.clone(), Arc::clone(&variable));
         variable
@@ -261,12 +260,12 @@ fn services_of(alloc: &Allocation) -> impl Iterator<Item = ServiceKey> + '_ {
 }
 
 /// What a version of a job is called.
-pub(super) fn version_key(job: &Job) -> VersionKey {
+pub(crate) fn version_key(job: &Job) -> VersionKey {
     VersionKey { job: job.key(), created: job.create_index, version: job.version }
 }
 
 /// The job that launched or dispatched it.
-pub(super) fn parent_key(job: &Job) -> Option<JobKey> {
+pub(crate) fn parent_key(job: &Job) -> Option<JobKey> {
     (!job.parent_id.is_empty()).then(|| JobKey::new(job.namespace.as_str(), job.parent_id.as_str()))
 }
 

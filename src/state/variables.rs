@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::model::{KeyId, RootKey, RootKeyState, SealedVariable, VariableKey};
+use stead_model::{KeyId, RootKey, RootKeyState, SealedVariable, VariableKey};
 
 use super::tables::State;
 

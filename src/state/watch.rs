@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use stead_model::{DeploymentId, EvalId, Index, JobKey, NodeId, ServiceKey};
 use tokio::sync::{Notify, broadcast, watch};
-
-use crate::model::{DeploymentId, EvalId, Index, JobKey, NodeId, ServiceKey};
 
 use super::event::{Change, Object, StateEvent};
 use super::key::{RowKey, Table};
@@ -304,9 +303,10 @@ impl Subscription {
 
 #[cfg(test)]
 mod tests {
+    use stead_model::{Node, Timestamp};
+
     use super::*;
-    use crate::model::{Node, Timestamp};
-    use crate::state::{Command, Intent, apply};
+    use crate::{Command, Intent, apply};
 
     /// Applies and publishes, as the raft room does.
     fn register(watch: &Watch, id: &str) {

@@ -74,7 +74,7 @@ pub struct Reads(BTreeMap<Dependency, Standing>);
 
 impl Reads {
     /// Notes that something was read. What one call waits for is awaited, whatever another says.
-    pub(super) fn note(&mut self, dependency: Dependency, standing: Standing) {
+    pub(crate) fn note(&mut self, dependency: Dependency, standing: Standing) {
         let known = self.0.entry(dependency).or_insert(standing);
         *known = standing.max(*known);
     }

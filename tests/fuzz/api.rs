@@ -4,10 +4,10 @@
 
 use libfuzzer_sys::fuzz_target;
 use serde_json::{Value, json};
-use stead::api::admission::{Surroundings, admit};
-use stead::api::filter::{Filter, Shape};
-use stead::api::job::Job;
-use stead::api::{decode, diff};
+use stead_api::admission::{Surroundings, admit};
+use stead_api::filter::{Filter, Shape};
+use stead_api::job::Job;
+use stead_api::{decode, diff};
 
 fn filter(text: &str) {
     let Ok(filter) = Filter::parse(text) else { return };

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use stead::discovery::dns::{Domain, Instance, Transport, answer, question};
+use stead_client::discovery::dns::{Domain, Instance, Transport, answer, question};
 
 fuzz_target!(|packet: &[u8]| {
     let domain = Domain::parse("stead").unwrap();

@@ -2,11 +2,11 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use stead::jobspec::{self, Inputs, NoFiles, Source};
+use stead_jobspec::{Inputs, NoFiles, Source};
 
 fuzz_target!(|text: &str| {
     let source = Source::new("fuzz.hcl", text);
-    match jobspec::parse(&source, &Inputs::default(), &NoFiles) {
+    match stead_jobspec::parse(&source, &Inputs::default(), &NoFiles) {
         Ok(_) => {}
         Err(error) => {
             let text = error.to_string();
@@ -15,5 +15,5 @@ fuzz_target!(|text: &str| {
             assert!(has_place, "no place: {text}");
         }
     }
-    drop(jobspec::parse_api_json(&source, &Inputs::default()));
+    drop(stead_jobspec::parse_api_json(&source, &Inputs::default()));
 });

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use libfuzzer_sys::fuzz_target;
-use stead::model::{ServiceRegistration, Timestamp, Variable, VariableMetadata};
-use stead::template::go::Limits;
-use stead::template::known::InterfaceAddress;
-use stead::template::{Answer, Known, Place, Settings, render};
+use stead_model::{ServiceRegistration, Timestamp, Variable, VariableMetadata};
+use stead_template::go::Limits;
+use stead_template::data_source::InterfaceAddress;
+use stead_template::{Answer, Known, Place, Settings, render};
 
 /// One of each is there, and some of it not yet.
 struct World;

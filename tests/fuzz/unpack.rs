@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
 use sha2::{Digest as _, Sha256};
-use stead::image::{Progress, Store, StoreConfig};
+use stead_image::{Progress, Store, StoreConfig};
 
 fn hex(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()

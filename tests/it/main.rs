@@ -9,16 +9,11 @@
 )]
 
 mod agent;
-mod api;
 mod client;
 mod driver;
 mod e2e;
 mod http;
 mod image;
-mod jobspec;
 mod network;
 mod raft;
-mod recorded;
-mod scheduler;
 mod server;
-mod template;

@@ -6,22 +6,22 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+use stead_api::size;
+use stead_client::ClientConfig;
+use stead_client::artifact::Limits;
+use stead_client::config::{DnsConfig, HostNetwork, HostVolume, Overrides, Reserved};
+use stead_client::discovery::dns::Domain;
+use stead_image::RegistryConfig;
+use stead_model::Nanos;
+use stead_network::NetworkConfig;
+use stead_network::ipam::Subnet4;
+use stead_sys::address;
+use stead_sys::http_client::Way;
+
 use super::error::ConfigError;
 use super::options::Options;
 use super::plugin::Plugins;
 use super::settings::Settings;
-use crate::api::size;
-use crate::artifact::Limits;
-use crate::client::ClientConfig;
-use crate::client::config::{DnsConfig, HostNetwork, HostVolume, Overrides, Reserved};
-use crate::discovery::dns::Domain;
-use crate::driver;
-use crate::image::RegistryConfig;
-use crate::model::Nanos;
-use crate::network::NetworkConfig;
-use crate::network::ipam::Subnet4;
-use crate::sys::address;
-use crate::sys::web::Way;
 
 /// What a client is to be.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub struct ClientRole {
     /// The node.
     pub node: ClientConfig,
     /// Its drivers.
-    pub drivers: driver::Settings,
+    pub drivers: stead_driver::Settings,
     /// Where its images come from.
     pub registry: RegistryConfig,
     /// Servers that it joins, as host:port of their RPC; none when it is one itself.

@@ -5,9 +5,9 @@
 
 pub mod client;
 pub mod error;
+mod hcl1_compat;
 pub mod options;
 mod plugin;
-mod quoted;
 pub mod read;
 mod schema;
 pub mod server;
@@ -26,15 +26,15 @@ pub use client::ClientRole;
 pub use error::ConfigError;
 pub use options::Options;
 pub use server::ServerRole;
+use settings::Settings;
+use stead_api::acl::Lifetime;
+use stead_client::ClientConfig;
+use stead_http::{Acl, Telemetry};
+use stead_network::NetworkConfig;
+use stead_template::InterfaceAddress;
 pub use syntax::Place;
 
 use crate::agent::https::HttpsFiles;
-use crate::api::acl::Lifetime;
-use crate::client::ClientConfig;
-use crate::http::{Acl, Telemetry};
-use crate::network::NetworkConfig;
-use crate::template::{self, InterfaceAddress};
-use settings::Settings;
 
 /// Where data is kept unless somebody says otherwise.
 pub const DATA_DIR: &str = "/var/lib/stead";
@@ -414,7 +414,7 @@ impl Settler<'_> {
         if !text.contains("{{") {
             return Ok(Some(text));
         }
-        let found = template::find_addresses(path, &text, &self.machine.addresses);
+        let found = stead_template::find_addresses(path, &text, &self.machine.addresses);
         match found.map_err(|error| self.settings.refuse(path, &error.to_string()))? {
             found if found.is_empty() => {
                 Err(self.settings.refuse(path, "this machine has no such address now"))
@@ -443,7 +443,7 @@ impl Settler<'_> {
         let all = self.machine.addresses.iter().filter(leads_out);
         let heard: Vec<_> =
             all.filter(|one| bind.is_ipv6() || one.address.is_ipv4()).cloned().collect();
-        let find = |text| template::find_addresses("", text, &heard).ok();
+        let find = |text| stead_template::find_addresses("", text, &heard).ok();
         let mut found = ["{{ GetPrivateIP }}", "{{ GetPublicIP }}"].into_iter().filter_map(find);
         let found = found.find_map(|address| address.parse().ok());
         found.unwrap_or(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST))

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
+use stead_api::duration;
+use stead_model::task::DRIVERS;
 
 use super::error::ConfigError;
 use super::settings::Settings;
-use crate::api::duration;
-use crate::driver;
-use crate::model::task::DRIVERS;
 
 /// The settings of plugins.
 pub(super) struct Plugins<'a> {
@@ -35,13 +34,13 @@ impl<'a> Plugins<'a> {
     }
 
     /// What the drivers are to allow.
-    pub(super) fn drivers(&self) -> driver::Settings {
+    pub(super) fn drivers(&self) -> stead_driver::Settings {
         let legacy = self.settings.flag("client.options.driver.raw_exec.enable") == Some(true);
         let raw_exec = self.get("raw_exec", "enabled").and_then(Value::as_bool);
         let volumes = self.container("volumes").and_then(|volumes| volumes.get("enabled"));
         let caps = self.container("allow_caps").and_then(Value::as_array);
         let caps = caps.into_iter().flatten().filter_map(Value::as_str);
-        driver::Settings {
+        stead_driver::Settings {
             raw_exec: raw_exec.unwrap_or(self.dev) || legacy,
             mock: self.get("mock_driver", "enabled") == Some(&Value::Bool(true)),
             allow_privileged: self.container("allow_privileged") == Some(&Value::Bool(true)),
@@ -50,7 +49,7 @@ impl<'a> Plugins<'a> {
             hidden: self.hidden(),
             allow_caps: caps.map(str::to_owned).collect(),
             pids_limit: self.container("pids_limit").and_then(Value::as_u64),
-            ..driver::Settings::default()
+            ..stead_driver::Settings::default()
         }
     }
 

@@ -1,16 +1,17 @@
 //! ◆ What a server is to be.
 
+use stead_api::admission::JobLimits;
+use stead_model::Nanos;
+use stead_scheduler::{Algorithm, Preemption};
+use stead_server::SchedulerConfig;
+use stead_server::leader::gc::Thresholds;
+use stead_server::leader::heartbeat::Pace;
+use stead_sys::address;
+
 use super::Config;
 use super::error::ConfigError;
 use super::options::Options;
 use super::settings::Settings;
-use crate::api::admission::JobLimits;
-use crate::model::Nanos;
-use crate::scheduler::{Algorithm, Preemption};
-use crate::server::SchedulerConfig;
-use crate::server::gc::Thresholds;
-use crate::server::heartbeats::Pace;
-use crate::sys::address;
 
 /// What a server is to be.
 #[derive(Debug, Clone)]

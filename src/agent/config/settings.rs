@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
+use stead_api::duration;
+use stead_model::Nanos;
+use stead_sys::address;
 
 use super::error::ConfigError;
 use super::schema::{self, Effect, Kind};
 use super::syntax::{Place, Setting};
-use crate::api::duration;
-use crate::model::Nanos;
-use crate::sys::address;
 
 /// Where the RPC of a server is that is named without a port.
 const RPC_PORT: u16 = 4647;

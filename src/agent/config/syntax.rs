@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use hcl_edit::expr::{Expression, ObjectKey};
-use hcl_edit::structure::{Body, Structure};
-use hcl_edit::{Decorated, Ident, Span as _, parser};
+use hcl::edit::expr::{Expression, ObjectKey};
+use hcl::edit::structure::{Body, Structure};
+use hcl::edit::{Decorated, Ident, Span as _, parser};
 use serde_json::Value;
+use stead_jobspec::spread;
 
 use super::error::ConfigError;
-use super::{quoted, schema};
-use crate::jobspec::spread;
+use super::{hcl1_compat, schema};
 
 /// One setting of a file.
 #[derive(Debug, Clone, PartialEq)]
@@ -58,7 +58,7 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError>
     if text.trim_start().starts_with('{') {
         return parse_json(file, text);
     }
-    let plain = quoted::plain(text);
+    let plain = hcl1_compat::plain(text);
     let mut reader = Reader { file, text, prefix: 0, quoted: plain.names, found: Vec::new() };
     let body = parser::parse_body(&spread(&plain.text)).map_err(|error| reader.wrong(&error))?;
     reader.body(&body, &[])?;

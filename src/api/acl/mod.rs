@@ -2,17 +2,16 @@
 
 mod rules;
 
+pub use rules::rules;
 use serde::Deserialize;
 use serde_json::Value;
-
-use super::duration;
-use crate::model::acl::{
+use stead_model::acl::{
     AclPolicy, AclRole, AclToken, JobAcl, PolicyLink, RoleLink, Secret, TokenType,
 };
-use crate::model::{Nanos, Timestamp, go};
-use crate::sys::report;
+use stead_model::{Nanos, Timestamp, go_json};
+use stead_sys::error;
 
-pub use rules::rules;
+use super::duration;
 
 /// A policy as it is sent.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -41,7 +40,7 @@ pub struct RoleRequest {
     /// What it is for.
     pub description: String,
     /// Its policies.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub policies: Vec<PolicyLink>,
 }
 
@@ -61,10 +60,10 @@ pub struct TokenRequest {
     #[serde(rename = "Type")]
     pub kind: String,
     /// Its policies.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub policies: Vec<String>,
     /// Its roles, by id or by name.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub roles: Vec<RoleLink>,
     /// Whether other regions know it.
     pub global: bool,
@@ -93,7 +92,7 @@ fn told<T>(what: &str, made: T, faults: &[String]) -> Result<T, String> {
     if faults.is_empty() {
         return Ok(made);
     }
-    Err(format!("{what} 0 invalid: {}", report::several(faults)))
+    Err(format!("{what} 0 invalid: {}", error::several(faults)))
 }
 
 fn check_name(name: &str, description: &str) -> Vec<String> {
@@ -114,7 +113,7 @@ pub fn policy(sent: PolicyRequest, said: Result<Value, String>) -> Result<AclPol
     let rules = said.and_then(|said| rules(&said));
     let rules = rules.unwrap_or_else(|why| {
         faults.push(format!("failed to parse rules: {why}"));
-        crate::model::acl::Rules::default()
+        stead_model::acl::Rules::default()
     });
     if let Some(JobAcl { namespace, job_id, group, task }) = &sent.job_acl {
         let chain = [

@@ -1,13 +1,12 @@
 //! ◆ What a policy says, from its text as a tree. Each block is a list in HCL and may be an object in JSON.
 
 use serde_json::{Map, Value};
-
-use crate::model::acl::rules::{
+use stead_model::acl::rules::{
     Capability, HostVolumeCapability, LevelRule, NamespaceRule, NodePoolCapability,
     OperatorCapability, OperatorRule, PathRule, Rule, VariableCapability, VariablesRule,
     host_volume_policy, implied, namespace_policy, node_pool_policy, operator_policy,
 };
-use crate::model::acl::{Level, Rules};
+use stead_model::acl::{Level, Rules};
 
 type Body = Map<String, Value>;
 

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-
-use super::errors::Errors;
-use crate::model::policy::RestartPolicy;
-use crate::model::task::{Lifecycle, LogConfig, WorkloadIdentity};
-use crate::model::volume::VolumeMount;
-use crate::model::{
+use stead_model::policy::RestartPolicy;
+use stead_model::task::{Lifecycle, LogConfig, WorkloadIdentity};
+use stead_model::volume::VolumeMount;
+use stead_model::{
     Constraint, Job, Nanos, NetworkResource, Port, Resources, Service, Task, TaskGroup,
 };
+
+use super::errors::Errors;
 
 /// Adds what sidecars need, or says why they cannot be.
 pub(super) fn mutate(job: &mut Job, errors: &mut Errors) {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::sys::report;
+use stead_sys::error;
 
 /// What is wrong with something, in the order in which it was found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Errors {
 
     /// Nomad: the layout of its multi-error, with the empty lines it ends in.
     pub fn text(&self) -> String {
-        report::several(&self.0)
+        error::several(&self.0)
     }
 
     /// Nomad: the layout of warnings in an answer; empty when there are none.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::task::WorkloadIdentity;
-use crate::model::{Constraint, Job, Service, Task, TaskGroup};
+use stead_model::task::WorkloadIdentity;
+use stead_model::{Constraint, Job, Service, Task, TaskGroup};
 
 /// Adds the conditions, each once, in Nomad's order.
 pub(super) fn constraints(job: &mut Job) {

@@ -7,14 +7,14 @@
 
 use std::collections::BTreeSet;
 
+use stead_sys::error::Kind;
+
 use super::job::{self, Job};
-use crate::model;
-use crate::sys::report::Kind;
 
 mod connect;
 mod errors;
 mod implied;
-mod ours;
+mod unsupported;
 mod validate;
 mod warnings;
 
@@ -118,17 +118,19 @@ pub fn admit(
     job: Job,
     dropped: &[String],
     around: &Surroundings,
-) -> Result<(model::Job, Warnings), Invalid> {
+) -> Result<(stead_model::Job, Warnings), Invalid> {
     let region = job.region.as_deref().unwrap_or_default();
     if !region.is_empty() && region != "global" && region != around.region {
         return Err(Invalid::Region);
     }
     let unknown_type =
         job.kind.clone().filter(|kind| !kind.is_empty() && job::job_type(kind).is_none());
-    let lost = ours::lost(&job);
+    let lost = unsupported::lost(&job);
     let mut job = job.canonical(around.limits.default_priority);
     around.region.clone_into(&mut job.region);
-    if job.kind == model::JobType::System && job.task_groups.iter().any(|g| g.scaling.is_some()) {
+    if job.kind == stead_model::JobType::System
+        && job.task_groups.iter().any(|g| g.scaling.is_some())
+    {
         return Err(Invalid::SystemScaling);
     }
     let mut errors = Errors::default();
@@ -142,7 +144,9 @@ pub fn admit(
     if !errors.is_empty() {
         return Err(Invalid::Rules(errors));
     }
-    let warnings =
-        Warnings { nomad: warnings::of(&job, around), ours: ours::warnings(&job, dropped, lost) };
+    let warnings = Warnings {
+        nomad: warnings::of(&job, around),
+        ours: unsupported::warnings(&job, dropped, lost),
+    };
     Ok((job, warnings))
 }

@@ -1,9 +1,10 @@
 //! ◆ Nomad's warnings, in its words and layout.
 
+use stead_model::task::WorkloadIdentity;
+use stead_model::{Job, Nanos, Service, Task, TaskGroup};
+
 use super::Surroundings;
 use super::errors::Errors;
-use crate::model::task::WorkloadIdentity;
-use crate::model::{Job, Nanos, Service, Task, TaskGroup};
 
 /// What Nomad would warn of.
 pub(super) fn of(job: &Job, around: &Surroundings) -> Errors {

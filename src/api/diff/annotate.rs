@@ -1,7 +1,8 @@
 //! ◆ What a difference makes the scheduler do.
 
+use stead_model::plan::{DesiredUpdates, PlanAnnotations};
+
 use super::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff};
-use crate::model::plan::{DesiredUpdates, PlanAnnotations};
 
 const CREATE: &str = "forces create";
 const DESTROY: &str = "forces destroy";

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::model::{self, go};
+use stead_model::go_json;
 
 mod annotate;
 mod field;
@@ -47,13 +46,13 @@ pub struct JobDiff {
     #[serde(rename = "ID")]
     pub id: String,
     /// Its fields.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
     /// Its blocks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
     /// Its groups, by name.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub task_groups: Vec<TaskGroupDiff>,
 }
 
@@ -67,13 +66,13 @@ pub struct TaskGroupDiff {
     /// Its name.
     pub name: String,
     /// Its fields.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
     /// Its blocks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
     /// Its tasks, by name.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub tasks: Vec<TaskDiff>,
     /// How many allocations what happens to: `create`, `destroy`, `in-place update` … None where no plan was made.
     pub updates: Option<BTreeMap<String, u64>>,
@@ -89,13 +88,13 @@ pub struct TaskDiff {
     /// Its name.
     pub name: String,
     /// Its fields.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
     /// Its blocks.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
     /// `forces create/destroy update` …
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub annotations: Vec<String>,
 }
 
@@ -109,10 +108,10 @@ pub struct ObjectDiff {
     /// What it is.
     pub name: String,
     /// Its fields.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
     /// Blocks in it.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
 }
 
@@ -130,13 +129,13 @@ pub struct FieldDiff {
     /// Its new value as text; empty when it has none.
     pub new: String,
     /// `forces create`, `forces destroy`.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub annotations: Vec<String>,
 }
 
 /// Compares two versions of one job; `None` for a job that does not exist.
-pub fn between(old: Option<&model::Job>, new: Option<&model::Job>) -> JobDiff {
-    let value = |job: Option<&model::Job>| {
+pub fn between(old: Option<&stead_model::Job>, new: Option<&stead_model::Job>) -> JobDiff {
+    let value = |job: Option<&stead_model::Job>| {
         job.and_then(|job| serde_json::to_value(job).ok()).unwrap_or_default()
     };
     let id = new.or(old).map(|job| job.id.clone()).unwrap_or_default();
@@ -144,7 +143,7 @@ pub fn between(old: Option<&model::Job>, new: Option<&model::Job>) -> JobDiff {
 }
 
 /// As [`between`], without what is the same: how versions of a job are listed.
-pub fn between_versions(old: &model::Job, new: &model::Job) -> JobDiff {
+pub fn between_versions(old: &stead_model::Job, new: &stead_model::Job) -> JobDiff {
     let mut diff = between(Some(old), Some(new));
     shorten(&mut diff.fields, &mut diff.objects);
     for group in &mut diff.task_groups {

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 use super::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
-use crate::api::number::quote;
+use crate::number::quote;
 
 /// How parts of the text are marked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::shape::{Member, Shape};
+use super::schema::{Member, Shape};
 use super::{Collection, Expression, Match, Operator, Selector};
-use crate::api::{number, regexp};
+use crate::{number, regexp};
 
 /// Why an expression cannot be asked of an object. The texts are those of the library that Nomad uses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -6,14 +6,13 @@
 
 mod eval;
 mod parse;
-mod shape;
-
-pub use eval::EvalError;
-pub use parse::ParseError;
-pub use shape::Shape;
+mod schema;
 
 use std::cell::Cell;
 
+pub use eval::EvalError;
+pub use parse::ParseError;
+pub use schema::Shape;
 use serde_json::Value;
 
 /// Steps that one expression may take over all objects: about a second of work.

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::{List, list};
-use crate::model;
 
 /// A condition that a node must meet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,14 +45,14 @@ pub struct SpreadTarget {
 }
 
 impl Constraint {
-    pub(super) fn canonical(self) -> model::Constraint {
-        model::Constraint { left: self.left, right: self.right, operator: self.operand }
+    pub(super) fn canonical(self) -> stead_model::Constraint {
+        stead_model::Constraint { left: self.left, right: self.right, operator: self.operand }
     }
 }
 
 impl Affinity {
-    pub(super) fn canonical(self) -> model::Affinity {
-        model::Affinity {
+    pub(super) fn canonical(self) -> stead_model::Affinity {
+        stead_model::Affinity {
             left: self.left,
             right: self.right,
             operator: self.operand,
@@ -63,9 +62,10 @@ impl Affinity {
 }
 
 impl Spread {
-    pub(super) fn canonical(self) -> model::Spread {
-        let target = |t: SpreadTarget| model::SpreadTarget { value: t.value, percent: t.percent };
-        model::Spread {
+    pub(super) fn canonical(self) -> stead_model::Spread {
+        let target =
+            |t: SpreadTarget| stead_model::SpreadTarget { value: t.value, percent: t.percent };
+        stead_model::Spread {
             attribute: self.attribute,
             weight: self.weight.unwrap_or(50),
             targets: list(self.spread_target, target),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use stead_model::{JobType, Nanos, group, policy};
 
 use super::constraint::{Affinity, Constraint, Spread};
 use super::identity::Consul;
@@ -15,7 +16,6 @@ use super::service::{Owner, Service};
 use super::task::Task;
 use super::volume::VolumeRequest;
 use super::{Dict, List, list};
-use crate::model::{JobType, Nanos, group, policy};
 
 /// Tasks that are placed together on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use stead_model::{Nanos, task};
 
 use super::{Dict, List};
-use crate::model::{Nanos, task};
 
 /// A token that tells others who a task is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,11 +3,6 @@
 //! One file per noun. Writing a shape gives exactly what `job run -output` prints: every key, `null` where
 //! nothing was said. What each field means stands at the noun of the same name in [`crate::model`].
 
-#![expect(
-    missing_docs,
-    reason = "the fields are those of `crate::model`, which tells what they mean"
-)]
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -27,20 +22,19 @@ pub mod volume;
 
 pub use connect::ConsulConnect;
 pub use constraint::{Affinity, Constraint, Spread};
+use group::JobDefaults;
 pub use group::TaskGroup;
 pub use network::NetworkResource;
-pub use resources::Resources;
-pub use service::{Service, ServiceCheck};
-pub use task::Task;
-
 use policy::{
     MigrateStrategy, Multiregion, ParameterizedJobConfig, PeriodicConfig, ReschedulePolicy,
     UpdateStrategy,
 };
+pub use resources::Resources;
+pub use service::{Service, ServiceCheck};
+use stead_model::JobType;
+pub use task::Task;
 
 use super::decode::{self, DecodeError};
-use crate::model::{self, JobType};
-use group::JobDefaults;
 
 /// A list that may be absent.
 pub type List<T> = Option<Vec<T>>;
@@ -148,7 +142,7 @@ pub(crate) fn job_type(name: &str) -> Option<JobType> {
 
 impl Job {
     /// Every default filled in. A type that does not exist becomes `service`: [`super::admission`] refuses it.
-    pub(crate) fn canonical(self, default_priority: i64) -> model::Job {
+    pub fn canonical(self, default_priority: i64) -> stead_model::Job {
         let or = |given: Option<String>, default: &str| {
             given.filter(|text| !text.is_empty()).unwrap_or_else(|| default.to_owned())
         };
@@ -179,7 +173,7 @@ impl Job {
                 policy.target.insert("Job".to_owned(), id.clone());
             }
         }
-        model::Job {
+        stead_model::Job {
             stop: self.stop.unwrap_or_default(),
             region: or(self.region, "global"),
             parent_id: self.parent_id.unwrap_or_default(),
@@ -203,9 +197,12 @@ impl Job {
             dispatch_idempotency_token: self.dispatch_idempotency_token.unwrap_or_default(),
             payload: self.payload,
             meta: self.meta.unwrap_or_default(),
-            ui: self.ui.map(|ui| model::job::JobUi {
+            ui: self.ui.map(|ui| stead_model::job::JobUi {
                 description: ui.description,
-                links: list(ui.links, |l| model::job::JobUiLink { label: l.label, url: l.url }),
+                links: list(ui.links, |l| stead_model::job::JobUiLink {
+                    label: l.label,
+                    url: l.url,
+                }),
             }),
             // Nomad: only Enterprise keeps it.
             consul_namespace: String::new(),
@@ -216,20 +213,23 @@ impl Job {
             id,
             name,
             namespace,
-            ..model::Job::default()
+            ..stead_model::Job::default()
         }
     }
 }
 
 /// Nomad: of the job's own strategy only two fields are kept, and none for batch jobs.
-fn legacy_update(kind: JobType, update: Option<UpdateStrategy>) -> model::policy::UpdateStrategy {
+fn legacy_update(
+    kind: JobType,
+    update: Option<UpdateStrategy>,
+) -> stead_model::policy::UpdateStrategy {
     let full = update.unwrap_or_default().canonical();
     match kind {
-        JobType::Service | JobType::System => model::policy::UpdateStrategy {
+        JobType::Service | JobType::System => stead_model::policy::UpdateStrategy {
             stagger: full.stagger,
             max_parallel: full.max_parallel,
-            ..model::policy::UpdateStrategy::default()
+            ..stead_model::policy::UpdateStrategy::default()
         },
-        JobType::Batch | JobType::Sysbatch => model::policy::UpdateStrategy::default(),
+        JobType::Batch | JobType::Sysbatch => stead_model::policy::UpdateStrategy::default(),
     }
 }

@@ -1,9 +1,9 @@
 //! ◆ Networks and ports as clients send them.
 
 use serde::{Deserialize, Serialize};
+use stead_model::network;
 
 use super::{Dict, List, list};
-use crate::model::network;
 
 /// A network a group or task asks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

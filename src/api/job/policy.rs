@@ -1,10 +1,9 @@
 //! ◆ Policies of jobs and groups as clients send them. Durations are nanoseconds.
 
 use serde::{Deserialize, Serialize};
+use stead_model::{JobType, Nanos, policy};
 
 use super::{Dict, List};
-use crate::model::policy;
-use crate::model::{JobType, Nanos};
 
 /// How a change is rolled out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,11 @@
 //! ◆ What a task asks for, as clients send it.
 
 use serde::{Deserialize, Serialize};
+use stead_model::resources;
 
 use super::constraint::{Affinity, Constraint};
 use super::network::NetworkResource;
 use super::{List, list};
-use crate::model::resources;
 
 /// What a task asks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,11 @@
 //! ◆ Services and checks as clients send them.
 
 use serde::{Deserialize, Serialize};
+use stead_model::{Nanos, service};
 
 use super::connect::ConsulConnect;
 use super::identity::WorkloadIdentity;
 use super::{Dict, List, list};
-use crate::model::{Nanos, service};
 
 /// A service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use stead_model::{Nanos, task};
 
 use super::constraint::{Affinity, Constraint};
 use super::group::ScalingPolicy;
@@ -12,7 +13,6 @@ use super::service::{Owner, Service};
 use super::template::{TaskArtifact, Template};
 use super::volume::VolumeMount;
 use super::{Dict, List, list};
-use crate::model::{Nanos, task};
 
 /// One thing that a driver runs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! ◆ Templates and artifacts as clients send them.
 
 use serde::{Deserialize, Serialize};
+use stead_model::{Nanos, task};
 
 use super::{Dict, List};
-use crate::model::{Nanos, task};
 
 /// A file rendered for a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! ◆ Volumes as clients send them.
 
 use serde::{Deserialize, Serialize};
+use stead_model::volume;
 
 use super::List;
-use crate::model::volume;
 
 /// A volume a group asks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

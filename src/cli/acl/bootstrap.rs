@@ -5,7 +5,7 @@ use serde_json::json;
 use super::token;
 use crate::cli::connection::{Connection, put};
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
+use crate::cli::output_format::Form;
 use crate::cli::{output, spec};
 
 /// Make the first management token

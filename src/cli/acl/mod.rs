@@ -10,7 +10,7 @@ use super::connection::Connection;
 use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
-pub(in crate::cli) enum Command {
+pub(super) enum Command {
     /// Make the first management token
     Bootstrap(bootstrap::Args),
     /// Work with policies: what may be done
@@ -26,7 +26,7 @@ pub(in crate::cli) enum Command {
     Token(token::Command),
 }
 
-pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Outcome {
+pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::Bootstrap(args) => bootstrap::run(args, connection).await,
         Command::Policy(command) => policy::run(command, connection).await,

@@ -4,12 +4,12 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::policy::links;
-use crate::api::client::escape;
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{self, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
+use crate::cli::output_format::Form;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {

@@ -2,15 +2,15 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_model::Timestamp;
+use stead_sys::clock;
 
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{is_true, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::model::Timestamp;
-use crate::sys::clock;
+use crate::cli::output_format::Form;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
+use crate::cli::output_format::Form;
 use crate::cli::resolve;
 
 /// Show what the checks of an allocation's services found

@@ -1,7 +1,7 @@
 //! ◇ `alloc exec`: run a command in a task.
 
 use super::{named, session, task_of};
-use crate::api::client::escape;
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::named;
 use super::tail::{Begin, Tail};
-use crate::api::client::escape;
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
 use crate::cli::format::{self, is_true, text};

@@ -2,7 +2,7 @@
 
 use super::tail::{Begin, Tail};
 use super::{named, task_of};
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;

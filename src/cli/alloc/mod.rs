@@ -1,7 +1,7 @@
 //! ◇ `alloc …`: status, checks, logs, exec, fs, signal, restart, stop.
 
-mod act;
 mod checks;
+mod control;
 pub(super) mod exec;
 pub(super) mod fs;
 pub(super) mod logs;
@@ -15,7 +15,7 @@ use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use super::format::{list, number, text};
 use super::{connection, resolve};
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
@@ -30,11 +30,11 @@ pub(super) enum Command {
     /// Look at an allocation's files
     Fs(fs::Args),
     /// Send a signal to tasks
-    Signal(act::SignalArgs),
+    Signal(control::SignalArgs),
     /// Start tasks again where they are
-    Restart(act::RestartArgs),
+    Restart(control::RestartArgs),
     /// Stop an allocation; another is placed if its job wants one
-    Stop(act::StopArgs),
+    Stop(control::StopArgs),
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
@@ -44,9 +44,9 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
         Command::Logs(args) => logs::run(args, connection).await,
         Command::Exec(args) => exec::run(args, connection).await,
         Command::Fs(args) => fs::run(args, connection).await,
-        Command::Signal(args) => act::signal(args, connection).await,
-        Command::Restart(args) => act::restart(args, connection).await,
-        Command::Stop(args) => act::stop(args, connection).await,
+        Command::Signal(args) => control::signal(args, connection).await,
+        Command::Restart(args) => control::restart(args, connection).await,
+        Command::Stop(args) => control::stop(args, connection).await,
     }
 }
 

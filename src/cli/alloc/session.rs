@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::api::client::Socket;
+use crate::cli::client::Socket;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
@@ -217,7 +217,7 @@ fn terminal_size() -> Option<Value> {
 
 /// Rows and columns of the terminal, asked of `stty size`: the ioctl would need unsafe code for one number.
 fn stty_size() -> Option<(u16, u16)> {
-    let mut command = crate::sys::command::command("stty");
+    let mut command = stead_sys::command::command("stty");
     let out = command.arg("size").stdin(std::process::Stdio::inherit()).output().ok()?;
     let text = String::from_utf8(out.stdout).ok()?;
     let (rows, columns) = text.trim().split_once(' ')?;

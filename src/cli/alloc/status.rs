@@ -1,18 +1,18 @@
 //! ◇ `alloc status`: show an allocation.
 
 use serde_json::Value;
+use stead_api::duration;
+use stead_model::Nanos;
+use stead_sys::clock;
 
 use super::checks;
-use crate::api::client::escape;
-use crate::api::duration;
+use crate::cli::client::escape;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{self, ago, is_true, list, number, or_none, text};
 use crate::cli::output::{self, pairs, row, table};
+use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
-use crate::model::Nanos;
-use crate::sys::clock;
 
 /// Show an allocation
 #[derive(Debug, clap::Args)]

@@ -1,6 +1,6 @@
 //! ◇ The end of a text that may still grow: of a log or of a file.
 
-use crate::api::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError};
 use crate::cli::frames::Frames;
 
 /// Where to begin near the end.

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
+use crate::cli::output_format::Form;
 
 /// Show deployments
 #[derive(Debug, clap::Args)]

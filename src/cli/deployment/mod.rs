@@ -1,10 +1,10 @@
 //! ◇ `deployment …`: list, status, promote, pause, resume, fail.
 
-pub(super) mod act;
+pub(super) mod control;
 pub(super) mod list;
 pub(super) mod status;
 
-use act::Act;
+use control::Act;
 
 use super::connection::Connection;
 use super::exit::Outcome;
@@ -16,25 +16,25 @@ pub(super) enum Command {
     /// Show a deployment
     Status(status::Args),
     /// Promote canaries
-    Promote(act::PromoteArgs),
+    Promote(control::PromoteArgs),
     /// Mark a deployment as failed
-    Fail(act::Args),
+    Fail(control::Args),
     /// Pause a deployment
-    Pause(act::Args),
+    Pause(control::Args),
     /// Resume a deployment
-    Resume(act::Args),
+    Resume(control::Args),
     /// Let a blocked deployment go on
-    Unblock(act::Args),
+    Unblock(control::Args),
 }
 
 pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     match command {
         Command::List(args) => list::run(args, connection).await,
         Command::Status(args) => status::run(args, connection).await,
-        Command::Promote(args) => act::promote(args, connection).await,
-        Command::Fail(args) => act::act(Act::Fail, args, connection).await,
-        Command::Pause(args) => act::act(Act::Pause, args, connection).await,
-        Command::Resume(args) => act::act(Act::Resume, args, connection).await,
-        Command::Unblock(args) => act::act(Act::Unblock, args, connection).await,
+        Command::Promote(args) => control::promote(args, connection).await,
+        Command::Fail(args) => control::act(Act::Fail, args, connection).await,
+        Command::Pause(args) => control::act(Act::Pause, args, connection).await,
+        Command::Resume(args) => control::act(Act::Resume, args, connection).await,
+        Command::Unblock(args) => control::act(Act::Unblock, args, connection).await,
     }
 }

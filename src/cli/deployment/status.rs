@@ -4,9 +4,9 @@ use serde_json::Value;
 
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{self, is_true, list, number, text};
 use crate::cli::output::{self, pairs, table};
+use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
 
 /// Show a deployment

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{self, number, or_none, text};
 use crate::cli::output::{self, row, table};
+use crate::cli::output_format::Form;
 
 /// Show evaluations, newest first
 #[derive(Debug, clap::Args)]

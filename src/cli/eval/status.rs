@@ -1,16 +1,16 @@
 //! ◇ `eval status`: show an evaluation.
 
 use serde_json::Value;
+use stead_sys::clock;
 
-use crate::api::client::escape;
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{self, ago, number, or_none, text};
 use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
+use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
-use crate::sys::clock;
 
 /// Show an evaluation
 #[derive(Debug, clap::Args)]

@@ -11,7 +11,7 @@ use tokio_util::io::ReaderStream;
 
 use super::progress::Display;
 use super::{failed, follow, tell};
-use crate::api::client::{RequestBody, streamed, whole};
+use crate::cli::client::{RequestBody, streamed, whole};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 

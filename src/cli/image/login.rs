@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::agent::login;
-use crate::api::client::ClientError;
+use crate::agent::registry_auth;
+use crate::cli::client::ClientError;
 use crate::cli::connection::env;
 use crate::cli::exit::Failure;
 
@@ -33,7 +33,7 @@ impl Login {
         if let Some(path) = &self.auth {
             let doing = format!("read {}", path.display());
             let config = std::fs::read(path).map_err(|error| Failure::of(&doing, &error))?;
-            let found = login::from_docker_config(&config, image)
+            let found = registry_auth::from_docker_config(&config, image)
                 .map_err(|error| Failure::new(format!("{doing}: {error:#}")))?;
             let missing = || {
                 Failure::new(format!(

@@ -10,14 +10,14 @@ mod progress;
 mod pull;
 mod remove;
 
+use progress::Display;
 use serde_json::Value;
 
 use super::connection::{self, Connection};
 use super::exit::{Failure, Outcome};
 use super::format::{self, text};
 use super::output;
-use crate::api::client::{ClientError, Pieces};
-use progress::Display;
+use crate::cli::client::{ClientError, Pieces};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

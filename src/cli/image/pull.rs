@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::progress::Display;
 use super::{failed, follow, login, tell};
-use crate::api::client::whole;
+use crate::cli::client::whole;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 

@@ -4,7 +4,7 @@ use http::Method;
 use serde_json::Value;
 
 use super::{failed, short};
-use crate::api::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, list};

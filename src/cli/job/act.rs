@@ -2,15 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
-use crate::cli::deployment;
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{self, list, text};
 use crate::cli::job::status::allocs_table;
 use crate::cli::monitor::{self, Follow};
-use crate::cli::{output, resolve};
+use crate::cli::output_format::Form;
+use crate::cli::{deployment, output, resolve};
 
 pub(super) async fn of_job<T: serde::de::DeserializeOwned>(
     client: &Client,
@@ -137,7 +136,7 @@ pub(in crate::cli) async fn promote(args: PromoteArgs, connection: &Connection) 
     if latest.is_null() {
         return Err(Failure::new(format!("Job \"{}\" has no deployment to promote", job.1)));
     }
-    deployment::act::promote_one(&client, &latest, &args.group, args.follow).await
+    deployment::control::promote_one(&client, &latest, &args.group, args.follow).await
 }
 
 /// The commands of a job's tasks that people may run by name, as `job status` shows them.

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use base64::Engine as _;
 use serde_json::{Value, json};
 
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, text};

@@ -5,12 +5,11 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::api::client::escape;
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
 use crate::cli::output;
-use crate::jobspec;
 
 /// Write an example job
 #[derive(Debug, clap::Args)]
@@ -54,8 +53,8 @@ pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome
                 None => return Err(Failure::new(format!("{what}: it has no item `template`"))),
             }
         }
-        None if args.short => jobspec::SHORT_EXAMPLE.to_owned(),
-        None => jobspec::EXAMPLE.to_owned(),
+        None if args.short => stead_jobspec::SHORT_EXAMPLE.to_owned(),
+        None => stead_jobspec::EXAMPLE.to_owned(),
     };
     let mut file =
         std::fs::OpenOptions::new().write(true).create_new(true).open(&args.file).map_err(

@@ -2,12 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::api::client::escape;
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form;
 use crate::cli::format::{self, list, number, text};
-use crate::cli::{output, resolve};
+use crate::cli::{output, output_format, resolve};
 
 /// Show a job as the servers have it
 #[derive(Debug, clap::Args)]
@@ -64,7 +63,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Ok(0);
     }
     output::line(match &args.t {
-        Some(template) => form::templated(Some(template), &job)?,
+        Some(template) => output_format::templated(Some(template), &job)?,
         None => format::json(&json!({ "Job": job.take() })),
     });
     Ok(0)

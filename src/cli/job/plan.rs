@@ -3,19 +3,18 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
+use stead_api::diff::text::Color;
+use stead_api::diff::{self, JobDiff};
+use stead_model::Timestamp;
+use stead_sys::clock;
 
 use super::source::{self, SourceArgs};
-use crate::api::client::escape;
-use crate::api::diff::text::Color;
-use crate::api::diff::{self, JobDiff};
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, list, number, text};
 use crate::cli::output::{row, table};
-use crate::cli::trouble;
-use crate::cli::{monitor, output};
-use crate::model::Timestamp;
-use crate::sys::clock;
+use crate::cli::{alloc_failures, monitor, output};
 
 /// Show what registering a job would change
 ///
@@ -64,7 +63,7 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
     output::line("Scheduler dry-run:");
     output::line(dry_run(&answer));
     let failed = answer["FailedTGAllocs"].as_object().into_iter().flatten();
-    let cures = trouble::cures(failed.map(|(_, metric)| metric));
+    let cures = alloc_failures::cures(failed.map(|(_, metric)| metric));
     for cure in cures {
         output::note(format!("hint: {cure}"));
     }

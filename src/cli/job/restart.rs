@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_api::duration;
+use stead_model::{Nanos, Timestamp};
+use stead_sys::clock;
 
 use super::act::of_job;
-use crate::api::client::{Client, escape};
-use crate::api::duration;
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, number, text};
 use crate::cli::{output, resolve};
-use crate::model::{Nanos, Timestamp};
-use crate::sys::clock;
 
 /// How long one may take to come back.
 const PATIENCE: Duration = Duration::from_mins(10);

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
+use stead_sys::clock;
 
 use super::source::{self, SourceArgs};
-use crate::api::client::{ClientError, escape};
+use crate::cli::client::{ClientError, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, text};
 use crate::cli::{monitor, output};
-use crate::sys::clock;
 
 /// Register a job, or a new version of it, and follow what becomes of it
 ///
@@ -88,7 +88,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 
 /// Says which index the job has when it is not the one that was asked for.
 fn refused(error: ClientError) -> Failure {
-    let chain = crate::sys::report::chain(&error);
+    let chain = stead_sys::error::chain(&error);
     if let Some(at) = chain.find("Enforcing job modify index") {
         let why = chain[at..].trim_end_matches(')');
         return Failure::new(format!("{why}\nJob not updated"));

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, is_true, list, number, text};

@@ -1,12 +1,10 @@
 //! ◇ The job file that `run`, `plan` and `validate` read, with its variables.
 
 use serde_json::{Value, json};
+use stead_sys::http_client::Way;
 
-use crate::api;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Failure;
-use crate::jobspec;
-use crate::sys::web::Way;
 
 /// A job file and its variables
 #[derive(Debug, clap::Args)]
@@ -74,11 +72,11 @@ pub(in crate::cli) async fn read(
     args: &SourceArgs,
     connection: &Connection,
 ) -> Result<Parsed, Failure> {
-    let refused = |error: jobspec::ParseError| {
+    let refused = |error: stead_jobspec::ParseError| {
         let failure = Failure::new(format!(
             "Error getting job struct: Error parsing job file from {}:\n{}",
             args.path,
-            jobspec::format_error(&error)
+            stead_jobspec::format_error(&error)
         ));
         if [".yml", ".yaml"].iter().any(|end| args.path.ends_with(end)) {
             return failure.hint("a job is written in HCL, not as for Docker Compose: `stead job init` writes one to begin with");
@@ -86,16 +84,16 @@ pub(in crate::cli) async fn read(
         failure
     };
     let source = if ["http://", "https://"].iter().any(|scheme| args.path.starts_with(scheme)) {
-        let fetched = Way::default().small_file(&args.path, jobspec::MAX_SOURCE).await;
+        let fetched = Way::default().small_file(&args.path, stead_jobspec::MAX_SOURCE).await;
         let what = format!("Error getting jobfile from {:?}", args.path);
         let bytes = fetched.map_err(|error| Failure::of(&what, &error))?;
-        jobspec::Source { name: args.path.clone(), bytes }
+        stead_jobspec::Source { name: args.path.clone(), bytes }
     } else {
-        jobspec::read_source(&args.path).map_err(refused)?
+        stead_jobspec::read_source(&args.path).map_err(refused)?
     };
     let var_files: Result<Vec<_>, _> =
-        args.var_file.iter().map(|path| jobspec::read_source(path)).collect();
-    let inputs = jobspec::Inputs {
+        args.var_file.iter().map(|path| stead_jobspec::read_source(path)).collect();
+    let inputs = stead_jobspec::Inputs {
         var_files: var_files.map_err(refused)?,
         vars: args.var.clone(),
         environment: std::env::vars_os()
@@ -104,9 +102,9 @@ pub(in crate::cli) async fn read(
         strict: args.hcl2_strict.unwrap_or(true),
     };
     let mut job = if args.json {
-        jobspec::parse_api_json(&source, &inputs).map_err(refused)?
+        stead_jobspec::parse_api_json(&source, &inputs).map_err(refused)?
     } else {
-        jobspec::parse(&source, &inputs, &jobspec::LocalHost).map_err(refused)?
+        stead_jobspec::parse(&source, &inputs, &stead_jobspec::LocalHost).map_err(refused)?
     };
     for (field, value) in [
         ("Namespace", connection.namespace().filter(|n| n != "*")),
@@ -123,7 +121,11 @@ pub(in crate::cli) async fn read(
 }
 
 /// What the servers keep of the source: its text, and the values of variables as they were given.
-fn submission(args: &SourceArgs, source: &jobspec::Source, inputs: &jobspec::Inputs) -> Value {
+fn submission(
+    args: &SourceArgs,
+    source: &stead_jobspec::Source,
+    inputs: &stead_jobspec::Inputs,
+) -> Value {
     let flags: serde_json::Map<String, Value> = inputs
         .vars
         .iter()
@@ -145,10 +147,16 @@ fn submission(args: &SourceArgs, source: &jobspec::Source, inputs: &jobspec::Inp
 
 /// Checks a job without an agent: the number of errors, their text, and warnings.
 pub(in crate::cli) fn validate_here(job: Value) -> Result<(usize, String, String), Failure> {
-    let (job, dropped) =
-        api::job::Job::decode(job).map_err(|error| Failure::of("Error validating job", &error))?;
-    Ok(match api::admission::admit(job, &dropped, &api::admission::Surroundings::default()) {
-        Ok((_, warnings)) => (0, String::new(), warnings.text()),
-        Err(invalid) => (invalid.list().len(), invalid.to_string(), String::new()),
-    })
+    let (job, dropped) = stead_api::job::Job::decode(job)
+        .map_err(|error| Failure::of("Error validating job", &error))?;
+    Ok(
+        match stead_api::admission::admit(
+            job,
+            &dropped,
+            &stead_api::admission::Surroundings::default(),
+        ) {
+            Ok((_, warnings)) => (0, String::new(), warnings.text()),
+            Err(invalid) => (invalid.list().len(), invalid.to_string(), String::new()),
+        },
+    )
 }

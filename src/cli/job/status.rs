@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use stead_model::Timestamp;
+use stead_sys::clock;
 
 use super::act::{actions_table, names};
-use crate::api::client::{Client, escape};
+use crate::cli::alloc_failures::Troubles;
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::deployment::status as deployment;
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{self, ago, is_true, list, number, text};
 use crate::cli::output::{self, pairs, row, table};
-use crate::cli::trouble::Troubles;
+use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
-use crate::model::Timestamp;
-use crate::sys::clock;
 
 /// Show jobs, or one in detail
 #[derive(Debug, Default, clap::Args)]

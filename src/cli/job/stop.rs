@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::Value;
 
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;

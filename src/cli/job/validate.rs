@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::source::{self, SourceArgs};
-use crate::api::client::ClientError;
+use crate::cli::client::ClientError;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{list, text};

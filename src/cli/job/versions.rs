@@ -2,16 +2,16 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use stead_api::diff::text::Color;
+use stead_api::diff::{self, JobDiff};
 
-use crate::api::client::{Client, escape};
-use crate::api::diff::text::Color;
-use crate::api::diff::{self, JobDiff};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{self, is_true, list, number, text};
 use crate::cli::monitor::Follow;
 use crate::cli::output::{self, pairs};
+use crate::cli::output_format::Form;
 use crate::cli::resolve;
 
 /// What versions of a job are compared with.

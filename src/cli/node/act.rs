@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
+use stead_sys::clock;
 
-use crate::api::client::{Client, escape};
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, text};
 use crate::cli::{output, resolve};
-use crate::sys::clock;
 
 /// Which node
 #[derive(Debug, clap::Args)]
@@ -195,7 +195,7 @@ fn spec(args: &DrainArgs) -> Result<Value, Failure> {
         (false, true, _) => 0,
         (false, false, None) => 3_600_000_000_000,
         (false, false, Some(text)) => {
-            crate::api::duration::parse(text)
+            stead_api::duration::parse(text)
                 .map_err(|error| Failure::of(&format!("Failed to parse deadline {text}"), &error))?
                 .0
         }

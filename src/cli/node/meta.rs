@@ -7,10 +7,9 @@ use serde_json::{Value, json};
 
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
-use crate::cli::format;
 use crate::cli::namespace::metadata;
-use crate::cli::{output, resolve};
+use crate::cli::output_format::Form;
+use crate::cli::{format, output, resolve};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -45,7 +44,7 @@ pub(in crate::cli) struct ReadArgs {
 }
 
 async fn whole(
-    client: &crate::api::client::Client,
+    client: &crate::cli::client::Client,
     prefix: Option<&str>,
 ) -> Result<String, Failure> {
     match prefix {

@@ -2,16 +2,16 @@
 
 use http::Method;
 use serde_json::Value;
+use stead_api::duration;
+use stead_model::Nanos;
 
-use crate::api::client::escape;
-use crate::api::duration;
+use crate::cli::client::escape;
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{self, is_true, number, or_none, text};
 use crate::cli::output::{self, pairs, row, table};
+use crate::cli::output_format::Form;
 use crate::cli::{job, namespace, spec};
-use crate::model::Nanos;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -72,7 +72,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         Command::Info(args) => {
             let found = client.get_json(&path(&args.name), &[]).await;
             detail(&found.map_err(|error| match error.kind() {
-                crate::sys::report::Kind::NotFound => Failure::new(format!(
+                stead_sys::error::Kind::NotFound => Failure::new(format!(
                     "Error retrieving node pool: No node pool with prefix \"{}\" found",
                     args.name
                 )),

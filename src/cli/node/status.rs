@@ -1,17 +1,17 @@
 //! ◇ `node status`: show nodes, or one in detail.
 
 use serde_json::{Value, json};
+use stead_api::duration;
+use stead_model::Nanos;
 
-use crate::api::client::{Client, escape};
-use crate::api::duration;
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{self, is_true, list, number, or_none, text};
 use crate::cli::job::status::allocs_table;
 use crate::cli::output::{self, pairs, row, table};
+use crate::cli::output_format::Form;
 use crate::cli::resolve;
-use crate::model::Nanos;
 
 /// Show nodes, or one in detail
 #[derive(Debug, Default, clap::Args)]

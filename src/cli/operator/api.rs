@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use nix::sys::stat::{SFlag, fstat};
 
-use crate::api::client::{Client, ClientConfig};
+use crate::cli::client::{Client, ClientConfig};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::api::client::{ClientError, Pieces, whole};
+use crate::cli::client::{ClientError, Pieces, whole};
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{self, is_true, list, text};
 use crate::cli::output::{self, row, table};
+use crate::cli::output_format::Form;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {

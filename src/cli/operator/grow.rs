@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
+use stead_sys::error::chain;
 
-use crate::api::client::whole;
+use crate::cli::client::whole;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
 use crate::cli::output;
-use crate::sys::report::chain;
 
 /// Let three servers vote instead of one
 ///

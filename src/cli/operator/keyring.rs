@@ -2,14 +2,14 @@
 
 use http::Method;
 use serde_json::Value;
+use stead_api::duration;
+use stead_sys::clock;
 
-use crate::api::client::{Client, escape};
-use crate::api::duration;
+use crate::cli::client::{Client, escape};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, number, text, time};
 use crate::cli::output::{self, row, table};
-use crate::sys::clock;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Root {

@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::output;
+use crate::cli::output_format::Form;
 
 /// See what an agent counts
 #[derive(Debug, clap::Args)]

@@ -4,9 +4,9 @@ use serde_json::Value;
 
 use crate::cli::connection::{Connection, failed, put};
 use crate::cli::exit::{Failure, Outcome};
-use crate::cli::form::Form;
 use crate::cli::format::{is_true, number, text};
 use crate::cli::output::{self, pairs};
+use crate::cli::output_format::Form;
 
 const PATH: &str = "/v1/operator/scheduler/configuration";
 

@@ -4,9 +4,9 @@ use serde_json::Value;
 
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
-use crate::cli::form::Form;
 use crate::cli::format::{list, number, text};
 use crate::cli::output::{self, row, table};
+use crate::cli::output_format::Form;
 
 /// Show the servers
 #[derive(Debug, clap::Args)]

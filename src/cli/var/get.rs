@@ -1,11 +1,12 @@
 //! ◇ `var get`: show a variable.
 
+use stead_api::variable::Variable;
+use stead_sys::error::Kind;
+
 use super::{route, show};
-use crate::api::variable::Variable;
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
-use crate::sys::report::Kind;
 
 /// Show a variable
 #[derive(Debug, clap::Args)]

@@ -4,9 +4,9 @@ use serde_json::Value;
 
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::Outcome;
-use crate::cli::form;
 use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
+use crate::cli::output_format;
 
 /// Show which variables there are
 #[derive(Debug, clap::Args)]
@@ -46,7 +46,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let found: Vec<Value> = answer.json().map_err(failed(what))?;
     let usual = if output::is_terminal() { "table" } else { "json" };
     output::line(match args.out.as_deref().unwrap_or(usual) {
-        "go-template" => form::templated(args.template.as_deref(), &found.into())?,
+        "go-template" => output_format::templated(args.template.as_deref(), &found.into())?,
         "json" => format::json(&found.into()),
         _ if found.is_empty() => "No matching variables found".to_owned(),
         "terse" => found.iter().map(|one| text(one, "Path")).collect::<Vec<_>>().join("\n"),

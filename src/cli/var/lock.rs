@@ -7,16 +7,16 @@ use bytes::Bytes;
 use http::Method;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use stead_api::variable::{Lock, Variable};
+use stead_model::Items;
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::put::described;
 use super::route;
-use crate::api::client::{Client, ClientError};
-use crate::api::variable::{Lock, Variable};
+use crate::cli::client::{Client, ClientError};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
-use crate::model::Items;
 
 /// Run a command while holding the lock of a variable
 ///
@@ -121,7 +121,7 @@ fn start(args: &Args) -> Result<Child, Failure> {
         Some(true) | None => vec![shell, "-c".to_owned(), args.command.join(" ")],
     };
     let (program, rest) = words.split_first().ok_or_else(|| Failure::new("no command"))?;
-    let mut command = crate::sys::command::command(program);
+    let mut command = stead_sys::command::command(program);
     command.args(rest).envs(std::env::vars_os()).stdin(Stdio::inherit());
     let started = tokio::process::Command::from(command).kill_on_drop(true).spawn();
     started.map_err(|error| Failure::of(&format!("run {program}"), &error))

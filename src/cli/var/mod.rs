@@ -8,12 +8,13 @@ mod purge;
 mod put;
 mod show;
 
+use stead_api::decode;
+use stead_api::variable::Variable;
+
 use super::connection::{Connection, failed};
 use super::exit::{Failure, Outcome};
 use super::format::time;
-use crate::api::client::{ClientError, escape};
-use crate::api::decode;
-use crate::api::variable::Variable;
+use crate::cli::client::{ClientError, escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {

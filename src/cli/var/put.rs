@@ -4,10 +4,10 @@ use std::io::Read as _;
 
 use bytes::Bytes;
 use http::Method;
+use stead_api::decode;
+use stead_api::variable::Variable;
 
 use super::{refused, route, show};
-use crate::api::decode;
-use crate::api::variable::Variable;
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::{output, spec};

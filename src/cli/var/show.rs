@@ -1,12 +1,12 @@
 //! ◆ A variable as people see it: as a table, as JSON, or as a file that `var put` reads.
 
 use serde_json::json;
+use stead_api::variable::Variable;
 
-use crate::api::variable::Variable;
 use crate::cli::exit::Failure;
-use crate::cli::form;
 use crate::cli::format::time;
 use crate::cli::output::pairs;
+use crate::cli::output_format;
 
 /// As `form` says; a table unless it names another.
 pub(super) fn text(
@@ -15,7 +15,7 @@ pub(super) fn text(
     template: Option<&str>,
 ) -> Result<String, Failure> {
     Ok(match form {
-        "go-template" => form::templated(template, &json!(variable))?,
+        "go-template" => output_format::templated(template, &json!(variable))?,
         // Texts and numbers under texts always have a text.
         "json" => serde_json::to_string_pretty(variable).unwrap_or_default(),
         "hcl" => hcl(variable),
@@ -72,10 +72,11 @@ fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stead_api::decode;
+    use stead_model::Items;
+
     use super::*;
-    use crate::api::decode;
     use crate::cli::spec;
-    use crate::model::Items;
 
     #[test]
     fn what_is_shown_as_hcl_can_be_put_again() {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
+use stead_model::{CheckStatus, Service, ServiceCheck};
 
-use super::offer::{Ground, reach};
+use super::registration::{Ground, reach};
 use crate::checks::Probe;
 use crate::checks::probe::{GrpcProbe, HttpProbe};
-use crate::checks::trust::Tls;
-use crate::checks::verdict::{Patience, Terms};
-use crate::client::task::interpolate::Names;
-use crate::model::{CheckStatus, Service, ServiceCheck};
+use crate::checks::state::{Patience, Terms};
+use crate::checks::tls::Tls;
+use crate::task::interpolate::Names;
 
 /// A check of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -25,9 +25,8 @@ use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::stat::{Mode, fchmod, fstat, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
-
-use crate::model::{AllocId, Task, TaskGroup};
-use crate::sys::tree;
+use stead_model::{AllocId, Task, TaskGroup};
+use stead_sys::remove_tree;
 
 /// The directories of one allocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,7 +159,7 @@ impl AllocDir {
             unmount(&point)?;
         }
         let failed = |source| DirError { path: self.root.clone(), doing: "remove", source };
-        tree::remove(&self.root).map_err(failed)
+        remove_tree::remove(&self.root).map_err(failed)
     }
 
     /// Whether it is there.
@@ -397,10 +396,10 @@ mod tests {
 
     #[test]
     fn nothing_stays_however_deep_a_task_has_dug() {
-        let base = tree::tests::place();
+        let base = stead_testkit::deep_tree::tmpfs_dir();
         let dir = AllocDir::new(base.path(), &"a1".into());
         dir.build(&group()).unwrap();
-        tree::tests::dig(&dir.root().join("main/local"));
+        stead_testkit::deep_tree::create(&dir.root().join("main/local"));
         dir.remove().unwrap();
         assert!(!dir.exists());
     }

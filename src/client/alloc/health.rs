@@ -10,9 +10,10 @@
 
 use std::collections::BTreeMap;
 
+use stead_model::allocation::TaskPhase;
+use stead_model::{Allocation, JobType, Nanos, Steady, TaskState, duration};
+
 use super::lifecycle::Role;
-use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, JobType, Nanos, Steady, TaskState, duration};
 
 /// What makes an allocation healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

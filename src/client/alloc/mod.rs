@@ -6,15 +6,15 @@
 //! - [`dir`] ◇ the directories; `attach` ◇ directories and network, made and undone; `runner` ◇ waits, steps, acts,
 //!   and has `work` ◇ done beside it.
 
-mod attach;
+mod background;
 pub mod check;
 pub mod dir;
+pub(crate) mod handle;
 pub mod health;
 pub mod lifecycle;
 pub mod network;
-pub mod offer;
-pub(in crate::client) mod order;
-pub(in crate::client) mod runner;
+pub mod registration;
+pub(crate) mod runner;
 mod services;
+mod setup;
 pub mod status;
-mod work;

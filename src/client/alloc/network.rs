@@ -3,14 +3,15 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use crate::client::task::interpolate::Names;
-use crate::model::allocation::AllocNetworkStatus;
-use crate::model::network::DnsConfig;
-use crate::model::node::NodeNetwork;
-use crate::model::resources::AllocatedPort;
-use crate::model::{Allocation, NetworkResource, Node};
-use crate::network::request::{Attachment, Dns, Published};
-use crate::network::{Mode, NetworkPlan, NetworkRequest, NetworkStatus, PortRequest, Protocols};
+use stead_model::allocation::AllocNetworkStatus;
+use stead_model::network::DnsConfig;
+use stead_model::node::NodeNetwork;
+use stead_model::resources::AllocatedPort;
+use stead_model::{Allocation, NetworkResource, Node};
+use stead_network::types::{Attachment, Dns, Published};
+use stead_network::{Mode, NetworkPlan, NetworkRequest, NetworkStatus, PortRequest, Protocols};
+
+use crate::task::interpolate::Names;
 
 /// Why an allocation's network cannot be asked for.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -176,11 +177,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use serde_json::json;
+    use stead_model::network::Port;
+    use stead_model::node::NodeAddress;
+    use stead_model::{Job, Task, TaskGroup};
 
     use super::*;
-    use crate::model::network::Port;
-    use crate::model::node::NodeAddress;
-    use crate::model::{Job, Task, TaskGroup};
 
     fn ask(mode: &str, host_ip: &str) -> Result<NetworkRequest, RequestError> {
         let mut alloc = Allocation { id: "a1".into(), ..Allocation::default() };

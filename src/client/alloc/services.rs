@@ -6,19 +6,19 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
+use stead_model::{AllocCheck, Allocation, CheckStatus, Registration, Steady, Task};
+use stead_sys::error;
 
 use super::check::{Planned, Question};
 use super::health::Gate;
 use super::lifecycle::Role;
-use super::offer::{self, Ground, Offer, Presence};
+use super::registration::{self, Ground, Offer, Presence};
 use crate::checks::Trust;
 use crate::checks::probe::{self, Outcome};
-use crate::checks::verdict::{Action, Check, Event};
-use crate::client::site;
-use crate::client::task::order::TaskLine;
-use crate::driver::{ExecEvent, ExecRequest, TaskHandle};
-use crate::model::{AllocCheck, Allocation, CheckStatus, Registration, Steady, Task};
-use crate::sys::report;
+use crate::checks::state::{Action, Check, Event};
+use crate::context;
+use crate::task::handle::TaskLine;
 
 /// So much of a script's output is kept for people.
 const KEPT: usize = 3 * 1024;
@@ -73,7 +73,7 @@ pub(super) struct Needs {
 
 impl Needs {
     fn wake_at(&mut self, time: Steady) {
-        site::sooner(&mut self.wake, time);
+        context::sooner(&mut self.wake, time);
     }
 }
 
@@ -92,7 +92,7 @@ impl Services {
     /// Takes over what the job says now; gives what cannot be offered. Checks that stay the same go on. `told` is what
     /// the catalogue was told last: what was well under an earlier agent need not prove it anew.
     pub(super) fn offer(&mut self, ground: Ground<'_>, told: &[Registration]) -> Vec<String> {
-        let (offers, problems) = offer::offers(ground);
+        let (offers, problems) = registration::offers(ground);
         let planned = |offers: &[Offer]| -> BTreeMap<String, Planned> {
             let all = offers.iter().flat_map(|offer| offer.checks.iter().cloned());
             all.map(|planned| (planned.id.clone(), planned)).collect()
@@ -130,7 +130,7 @@ impl Services {
     ) -> Needs {
         let mut needs = Needs::default();
         for offer in self.offers.iter().flatten() {
-            let is_up = offer::is_up(&offer.registration.task, tasks);
+            let is_up = registration::is_up(&offer.registration.task, tasks);
             let events: &[Event] = if is_up { &[Event::Begin, Event::Tick] } else { &[Event::End] };
             for planned in &offer.checks {
                 let Some(check) = self.checks.get_mut(&planned.id) else { continue };
@@ -193,7 +193,7 @@ impl Services {
             task: service.task.clone(),
             status: check.status(),
             status_code: code,
-            timestamp: site::now().0 / 1_000_000_000,
+            timestamp: context::now().0 / 1_000_000_000,
         };
         Arc::make_mut(&mut self.found).insert(answer.check, found);
         needs
@@ -203,10 +203,10 @@ impl Services {
     /// the agent what the earlier one told holds until offers are known again.
     pub(super) fn listed(&self, tasks: &Presences, told: &[Registration]) -> Vec<Registration> {
         let Some(offers) = &self.offers else {
-            let is_up = |told: &&Registration| offer::is_up(&told.task, tasks);
+            let is_up = |told: &&Registration| registration::is_up(&told.task, tasks);
             return told.iter().filter(is_up).cloned().collect();
         };
-        let is_up = |offer: &&Offer| offer::is_up(&offer.registration.task, tasks);
+        let is_up = |offer: &&Offer| registration::is_up(&offer.registration.task, tasks);
         let listed = |offer: &Offer| {
             let is = |wanted: CheckStatus| {
                 if self.lists_unhealthy {
@@ -273,7 +273,7 @@ async fn run(handle: &TaskHandle, command: Vec<String>) -> Outcome {
     let request = ExecRequest { command, ..ExecRequest::default() };
     let mut session = match handle.exec(&request).await {
         Ok(session) => session,
-        Err(error) => return Outcome::bad(report::chain(&error)),
+        Err(error) => return Outcome::bad(error::chain(&error)),
     };
     // A script that reads finds the end at once; one that has ended needs no telling.
     drop(session.input.close().await);

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::journal::AllocRow;
-use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, ClientStatus, Nanos, TaskState};
+use stead_model::allocation::TaskPhase;
+use stead_model::{Allocation, ClientStatus, Nanos, TaskState};
+
+use crate::journal::AllocRow;
 
 /// The status, and Nomad's sentence about it.
 pub fn derive(tasks: &BTreeMap<String, TaskState>) -> (ClientStatus, &'static str) {

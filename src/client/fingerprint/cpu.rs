@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::model::cores;
+use stead_model::cpuset;
 
 /// What it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ const GUESS_MHZ: i64 = 1_000;
 /// Looks below `root`, which is `/`. `override_mhz` replaces what is measured unless it is 0.
 pub(super) fn look(root: &Path, override_mhz: i64) -> Cpu {
     let info = fs::read_to_string(root.join("proc/cpuinfo")).unwrap_or_default();
-    let cores = cores::read(
+    let cores = cpuset::read(
         &fs::read_to_string(root.join("sys/devices/system/cpu/online")).unwrap_or_default(),
     );
     let field = |name: &str| {

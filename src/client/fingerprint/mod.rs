@@ -147,7 +147,7 @@ mod tests {
     fn this_machine_is_recognised_quickly() {
         let dir = tempfile::tempdir().unwrap();
         let config = ClientConfig::new(dir.path().to_owned(), dir.path().to_owned());
-        let began = crate::sys::clock::monotonic();
+        let began = stead_sys::clock::monotonic();
         let found = look(&config);
         assert!(began.elapsed().as_millis() < 200, "{:?}", began.elapsed());
         for name in [

@@ -8,9 +8,9 @@ use std::path::Path;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
+use stead_template::data_source::InterfaceAddress;
 
-use crate::client::config::HostNetwork;
-use crate::template::known::InterfaceAddress;
+use crate::config::HostNetwork;
 
 /// An interface with its addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

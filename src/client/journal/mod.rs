@@ -16,13 +16,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rusqlite::{Connection, params};
-use tokio::sync::oneshot;
-
 pub use row::{AllocRow, Entry, Recovered, TaskRow};
-
-use crate::sys::fs::stretch_wal;
-use crate::sys::report::{self, Kind};
+use rusqlite::{Connection, params};
+use stead_sys::error::{self, Kind};
+use stead_sys::fs::stretch_wal;
+use tokio::sync::oneshot;
 
 /// Why something could not be kept.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -247,7 +245,7 @@ fn write_all(shared: &Shared, mut connection: Connection) {
         if !std::mem::replace(&mut is_told, written.is_err())
             && let Err(error) = &written
         {
-            tracing::error!(error = %report::chain(error), "journal: rows are not on the disk yet");
+            tracing::error!(error = %error::chain(error), "journal: rows are not on the disk yet");
         }
         if written.is_err() {
             for (key, value) in rows {

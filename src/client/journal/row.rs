@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use stead_driver::StoredHandle;
+use stead_model::allocation::AllocDeploymentStatus;
+use stead_model::{AllocId, Allocation, Registration, TaskState, Timestamp};
 
 use super::{JournalError, Key};
-use crate::client::task::lifecycle::Purpose;
-use crate::client::task::restart::Tracker;
-use crate::driver::StoredHandle;
-use crate::model::allocation::AllocDeploymentStatus;
-use crate::model::{AllocId, Allocation, Registration, TaskState, Timestamp};
+use crate::task::lifecycle::Purpose;
+use crate::task::restart::Tracker;
 
 /// An allocation, and how far the node has come with it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
+use stead_model::{AllocId, Allocation, Job};
+
 use super::*;
-use crate::model::{AllocId, Allocation, Job};
 
 fn row(id: &str) -> AllocRow {
     let alloc = Allocation {

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use stead_model::Allocation;
+use stead_model::task::TaskArtifact;
+
 use super::event::Happening;
+use super::handle::Order;
 use super::interpolate::Names;
-use super::order::Order;
 use super::prepare::{self, Attached, Place, PrepareError};
 use crate::artifact::Target;
-use crate::client::site::Site;
-use crate::client::template::place;
-use crate::driver;
-use crate::model::Allocation;
-use crate::model::task::TaskArtifact;
+use crate::context::Site;
+use crate::template::paths;
 
 /// Brings what is not among `fetched`, and tells of each that is there.
 pub(super) async fn fetch(
@@ -38,7 +38,7 @@ pub(super) async fn fetch(
     tell(Order::Tell(Happening::Downloading));
     for (at, artifact) in missing {
         let artifact = fill(artifact, names, with_secrets);
-        let place = place::of(&artifact.relative_dest, &dirs);
+        let place = paths::of(&artifact.relative_dest, &dirs);
         let mut path = place.path;
         if artifact.relative_dest.ends_with('/') {
             path.push("");
@@ -46,7 +46,7 @@ pub(super) async fn fetch(
         let user = names.fill(&task.user);
         let owner = if artifact.chown && !user.is_empty() {
             // Nomad: the host knows the user, also of a container.
-            Some(driver::owner(&user).ok_or(PrepareError::UnknownUser(user))?)
+            Some(stead_driver::owner(&user).ok_or(PrepareError::UnknownUser(user))?)
         } else {
             None
         };

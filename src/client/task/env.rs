@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use stead_model::allocation::AllocNetworkStatus;
+use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
+
 use super::interpolate::Names;
-use crate::client::workload::Given;
-use crate::model::allocation::AllocNetworkStatus;
-use crate::model::{Allocation, Job, Node, Task, TaskGroup, cores};
+use crate::workload::Given;
 
 /// Everything the environment is made of.
 #[derive(Debug, Clone, Copy)]
@@ -158,7 +159,7 @@ fn what(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
         put("NOMAD_CPU_LIMIT", resources.cpu.cpu_shares.to_string());
     }
     if !resources.cpu.reserved_cores.is_empty() {
-        put("NOMAD_CPU_CORES", cores::list(&resources.cpu.reserved_cores));
+        put("NOMAD_CPU_CORES", cpuset::list(&resources.cpu.reserved_cores));
     }
 }
 
@@ -225,8 +226,9 @@ fn cleaned(name: String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use stead_model::resources::{AllocatedPort, AllocatedTaskResources};
+
     use super::*;
-    use crate::model::resources::{AllocatedPort, AllocatedTaskResources};
 
     fn build(host: &[(&str, &str)]) -> BTreeMap<String, String> {
         let node = Node { datacenter: "dc1".to_owned(), ..Node::default() };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{Nanos, TaskEvent, Timestamp, duration};
+use stead_model::{Nanos, TaskEvent, Timestamp, duration};
 
 /// A happening. [`Happening::at`] gives it a time.
 #[derive(Debug, Clone, PartialEq, Eq)]

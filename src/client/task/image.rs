@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stead_driver::{ImageNeed, ImageRoot};
+use stead_image::{Auth, Image, ImageError, Progress, PullPolicy, Reference, Request, Store};
+use stead_sys::error::{self, Kind};
 use tokio::sync::Notify;
 
 use super::prepare::PrepareError;
-use crate::driver::{ImageNeed, ImageRoot};
-use crate::image::{Auth, Image, ImageError, Progress, PullPolicy, Reference, Request, Store};
-use crate::sys::report::{self, Kind};
 
 /// How long a pull may take when the job does not say.
 const PULL_TIMEOUT: Duration = Duration::from_mins(5);
@@ -72,7 +72,7 @@ pub(super) async fn ensure(
         // A registry that is away does not stop what is already here: only `force_pull` asks for that.
         Some(Err(error)) => match fallback {
             Some(image) => {
-                tracing::warn!(image = %reference, error = report::chain(&error), "using the image that is here");
+                tracing::warn!(image = %reference, error = error::chain(&error), "using the image that is here");
                 Ok(image)
             }
             None => Err(PrepareError::Image(error)),

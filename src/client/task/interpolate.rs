@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-
-use crate::model::Node;
+use stead_model::Node;
 
 /// What names mean on this node, for this task.
 #[derive(Debug, Clone, Copy)]

@@ -6,14 +6,14 @@
 //!   told, and `work` what it waits for.
 
 mod artifacts;
+mod background;
 pub mod env;
 pub mod event;
+pub(crate) mod handle;
 mod image;
 pub mod interpolate;
 pub mod lifecycle;
-pub(in crate::client) mod order;
 pub mod prepare;
 pub mod restart;
-pub(in crate::client) mod runner;
+pub(crate) mod runner;
 pub mod signal;
-mod work;

@@ -5,28 +5,27 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
-
-use super::env::{self, Dirs, Scene};
-use super::event::Happening;
-use super::image;
-use super::interpolate::Names;
-use super::signal;
-use crate::artifact::ArtifactError;
-use crate::client::alloc::dir::AllocDir;
-use crate::client::site::Site;
-use crate::client::template::handle::Templates;
-use crate::client::upstream::UpstreamError;
-use crate::client::workload::{Given, secret};
-use crate::driver::{
+use stead_driver::{
     DriverError, EtcFiles, Isolation, LogPolicy, Mount, Plan, Resources, TaskConfig, TaskContext,
     TaskDirs,
 };
-use crate::image::{Image, ImageError, PlatformError, ReferenceError};
-use crate::model::allocation::AllocNetworkStatus;
-use crate::model::volume::VolumeMount;
-use crate::model::{Allocation, Job, Node, Task, TaskGroup, cores};
-use crate::sys::report::{self, Kind};
+use stead_image::{Image, ImageError, PlatformError, ReferenceError};
+use stead_model::allocation::AllocNetworkStatus;
+use stead_model::volume::VolumeMount;
+use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
+use stead_sys::error::{self, Kind};
+
+use super::env::{self, Dirs, Scene};
+use super::event::Happening;
+use super::interpolate::Names;
+use super::{image, signal};
+use crate::alloc::dir::AllocDir;
+use crate::artifact::ArtifactError;
+use crate::context::Site;
+use crate::template::handle::Templates;
+use crate::upstream::UpstreamError;
 use crate::volume::{self, VolumeError};
+use crate::workload::{Given, secret};
 
 /// What a task finds when it starts: what the allocation gives to each of its tasks, and what is this one's own.
 #[derive(Debug, Clone, Default)]
@@ -149,7 +148,7 @@ pub enum PrepareError {
 impl PrepareError {
     /// What people are told.
     pub fn happening(&self) -> Happening {
-        let reason = report::chain(self);
+        let reason = error::chain(self);
         match self {
             Self::Artifact(_) => Happening::DownloadFailure(reason),
             _ => Happening::SetupFailure(reason),
@@ -181,7 +180,7 @@ impl PrepareError {
 
 /// A task within its allocation.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::client) struct Place<'a> {
+pub(crate) struct Place<'a> {
     pub alloc: &'a Allocation,
     pub job: &'a Job,
     pub group: &'a TaskGroup,
@@ -189,7 +188,7 @@ pub(in crate::client) struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    pub(in crate::client) fn find(alloc: &'a Allocation, task: &str) -> Result<Self, PrepareError> {
+    pub(crate) fn find(alloc: &'a Allocation, task: &str) -> Result<Self, PrepareError> {
         let missing = || PrepareError::NoSuchTask(task.to_owned());
         let job = alloc.job.as_deref().ok_or_else(missing)?;
         let group = job.group(&alloc.task_group).ok_or_else(missing)?;
@@ -199,7 +198,7 @@ impl<'a> Place<'a> {
 }
 
 /// What a task finds around it: its environment, without what its templates add to it, and its directories.
-pub(in crate::client) fn surroundings(
+pub(crate) fn surroundings(
     site: &Site,
     alloc: &Allocation,
     task: &str,
@@ -395,7 +394,7 @@ fn resources(place: Place<'_>, node: &Node) -> Resources {
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
     let cpu_shares = positive(given.cpu.cpu_shares);
     let total = positive(node.node_resources.cpu.cpu_shares).max(1);
-    let cores = cores::list(&given.cpu.reserved_cores);
+    let cores = cpuset::list(&given.cpu.reserved_cores);
     let memory_max_mb = match given.memory.memory_max_mb {
         0 => None,
         // Nomad: −1 is "as much as the node has".

@@ -13,9 +13,8 @@
 //! ```
 
 use serde::{Deserialize, Serialize};
-
-use crate::model::policy::RestartPolicy;
-use crate::model::{Nanos, Steady};
+use stead_model::policy::RestartPolicy;
+use stead_model::{Nanos, Steady};
 
 /// How a run of a task ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +129,7 @@ impl Tracker {
         Verdict::Fail(format!(
             "Exceeded allowed attempts {} in interval {} and mode is \"fail\"",
             policy.attempts,
-            crate::model::duration::format(policy.interval)
+            stead_model::duration::format(policy.interval)
         ))
     }
 }

@@ -9,36 +9,36 @@ use std::sync::atomic::Ordering;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use stead_driver::TaskHandle;
+use stead_image::Image;
+use stead_model::allocation::TaskPhase;
+use stead_model::{Allocation, JobType, Steady, Timestamp};
+use stead_sys::error;
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::artifacts;
+use super::background::{Done, clean, ended, find, force, taken_over};
 use super::event::{Exit, Happening};
+use super::handle::{Order, Reply, TaskLine, View};
 use super::lifecycle::{Action, Event, Lifecycle, Terms};
-use super::order::{Order, Reply, TaskLine, View};
 use super::prepare::{self, Attached, Place, Prepared};
 use super::restart::OnSuccess;
-use super::work::{Done, clean, ended, find, force, taken_over};
-use crate::client::alloc::lifecycle::{Report, Role, Stand};
-use crate::client::error::ClientError;
-use crate::client::journal::{Entry, TaskRow};
-use crate::client::node;
-use crate::client::site::{self, Site};
-use crate::client::template::handle::Templates;
-use crate::client::template::runner as template;
-use crate::client::workload::runner::Workload;
-use crate::driver::TaskHandle;
-use crate::image::Image;
-use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, JobType, Steady, Timestamp};
-use crate::sys::report;
-use crate::sys::tasks::{Stop, Tasks};
+use crate::alloc::lifecycle::{Report, Role, Stand};
+use crate::context::{self, Site};
+use crate::error::ClientError;
+use crate::journal::{Entry, TaskRow};
+use crate::node;
+use crate::template::handle::Templates;
+use crate::template::runner as template;
+use crate::workload::runner::Workload;
 
 /// Orders a task may have waiting.
 const MAILBOX: usize = 64;
 
 /// A task to run.
-pub(in crate::client) struct Start {
+pub(crate) struct Start {
     pub site: Arc<Site>,
     pub alloc: Arc<Allocation>,
     pub task: String,
@@ -79,7 +79,7 @@ struct Runner {
 }
 
 /// Begins to act for a task. Returns its line at once; the task waits for its turn, or is found again.
-pub(in crate::client) async fn run(start: Start, tasks: &Tasks) -> TaskLine {
+pub(crate) async fn run(start: Start, tasks: &Tasks) -> TaskLine {
     let (orders, mailbox) = mpsc::channel(MAILBOX);
     let (site, attached) = (&start.site, &start.attached);
     let workload = Workload::new(site, &start.alloc, &start.task, attached, tasks);
@@ -99,10 +99,10 @@ pub(in crate::client) async fn run(start: Start, tasks: &Tasks) -> TaskLine {
 fn terms(site: &Site, alloc: &Allocation, task: &str) -> Terms {
     let Ok(place) = Place::find(alloc, task) else {
         return Terms {
-            policy: crate::model::policy::RestartPolicy::default(),
+            policy: stead_model::policy::RestartPolicy::default(),
             on_success: OnSuccess::Complete,
             kill_timeout: site.settings.max_kill_timeout,
-            shutdown_delay: crate::model::Nanos::ZERO,
+            shutdown_delay: stead_model::Nanos::ZERO,
         };
     };
     let role = Role::of(place.task);
@@ -147,7 +147,7 @@ impl Runner {
             }
             (TaskPhase::Pending | TaskPhase::Running, Some(found)) => {
                 work.push(Box::pin(taken_over(found.clone())));
-                let asked = site::recalled(row.asked_at);
+                let asked = context::recalled(row.asked_at);
                 (Lifecycle::taken_over(terms, tracker, row.purpose, asked), Some(found))
             }
             (TaskPhase::Pending | TaskPhase::Running, None) => {
@@ -193,7 +193,7 @@ impl Runner {
 
     /// Notes that it started, where an earlier agent was killed before it could, and goes on with what that was about.
     fn catch_up(&mut self) {
-        for action in self.life.resume(site::moment()) {
+        for action in self.life.resume(context::moment()) {
             self.act(action);
         }
         let running = self.handle.as_ref().filter(|_| !self.row.is_over);
@@ -204,7 +204,7 @@ impl Runner {
             self.row.state.state = TaskPhase::Running;
             self.save();
         }
-        self.started = site::recalled(self.row.state.started_at);
+        self.started = context::recalled(self.row.state.started_at);
     }
 
     /// Whether it is being killed, or something of it is left. That is finished also when the agent stops, within the
@@ -230,13 +230,13 @@ impl Runner {
                 },
                 // A stream gives up nothing when it is not polled to its end.
                 Some(done) = self.work.next() => self.completed(done),
-                () = site::until_steady(self.wake) => {
+                () = context::until_steady(self.wake) => {
                     self.wake = None;
                     Some(Event::Tick)
                 }
             };
             if let Some(event) = event {
-                let actions = self.life.step(event, site::moment());
+                let actions = self.life.step(event, context::moment());
                 for action in actions {
                     self.act(action);
                 }
@@ -386,7 +386,7 @@ impl Runner {
             Action::Tell(happening) => self.tell(&happening),
             Action::CountRestart => {
                 self.row.state.restarts += 1;
-                self.row.state.last_restart = site::now();
+                self.row.state.last_restart = context::now();
             }
             Action::WakeAt(time) => self.wake = Some(time),
         }
@@ -414,7 +414,7 @@ impl Runner {
             if let Some(old) = old
                 && let Err(error) = old.destroy().await
             {
-                let told = Happening::SetupFailure(report::chain(&error));
+                let told = Happening::SetupFailure(error::chain(&error));
                 return Done::NotPrepared { told, hopeless: false };
             }
             let prepared = async {
@@ -453,7 +453,7 @@ impl Runner {
         let driver = match self.site.drivers.get(&driver) {
             Ok(driver) => driver,
             Err(error) => {
-                let reason = report::chain(&error);
+                let reason = error::chain(&error);
                 let failed = async move { Done::NotStarted { reason, hopeless: true } };
                 self.work.push(Box::pin(failed));
                 return;
@@ -465,7 +465,7 @@ impl Runner {
                 Ok(handle) => Done::Started(handle),
                 Err(error) => Done::NotStarted {
                     hopeless: !error.is_recoverable(),
-                    reason: report::chain(&error),
+                    reason: error::chain(&error),
                 },
             }
         }));
@@ -475,19 +475,19 @@ impl Runner {
         let Some(handle) = &self.handle else { return };
         let limit = self.life.kill_timeout().to_std();
         let asked =
-            handle.signal(self.row.kill_signal).inspect(|()| self.row.asked_at = site::now());
+            handle.signal(self.row.kill_signal).inspect(|()| self.row.asked_at = context::now());
         // It ended in this moment, or cannot be reached: then SIGKILL follows from here.
         if let Err(error) = asked.and_then(|()| handle.kill_after(limit)) {
-            tracing::debug!(alloc = %self.alloc.id, task = %self.task, error = %report::chain(&error), "kill signal");
+            tracing::debug!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "kill signal");
         }
     }
 
     /// Brings the recorded state in step with the life, and removes what a dead task left.
     fn settle(&mut self) {
-        let (phase, now) = (self.life.phase(), site::now());
+        let (phase, now) = (self.life.phase(), context::now());
         let state = &mut self.row.state;
         if phase == TaskPhase::Running && state.state != TaskPhase::Running {
-            (state.started_at, self.started) = (now, Some(site::steady()));
+            (state.started_at, self.started) = (now, Some(context::steady()));
         }
         if phase == TaskPhase::Dead && state.state != TaskPhase::Dead {
             state.finished_at = self.ended_at.unwrap_or(now);
@@ -513,13 +513,13 @@ impl Runner {
             self.site.tell(&format!("Tasks do not start: the machine is short of {what}"));
         }
         let ended = self.ended_at.filter(|_| matches!(happening, Happening::Terminated(_)));
-        self.row.state.push(happening.at(ended.unwrap_or_else(site::now)));
+        self.row.state.push(happening.at(ended.unwrap_or_else(context::now)));
     }
 
     fn save(&self) {
         let entry = Entry::Task(&self.alloc.id, &self.task, &self.row);
         if let Err(error) = self.site.journal.note(vec![entry]) {
-            tracing::warn!(alloc = %self.alloc.id, task = %self.task, error = %report::chain(&error), "task state not kept");
+            tracing::warn!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "task state not kept");
         }
     }
 

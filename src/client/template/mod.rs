@@ -13,13 +13,13 @@
 //! What was written last is journaled with the task, after the task has been told of it: an agent that comes back renders
 //! again, compares, and tells the task what it missed.
 
-pub mod change;
-mod files;
-pub(in crate::client) mod handle;
-mod knowledge;
-pub mod mentions;
-pub mod place;
-mod round;
-pub(in crate::client) mod runner;
+pub mod alloc_refs;
+pub mod change_mode;
+mod data_cache;
+mod file_watch;
+pub(crate) mod handle;
+pub mod paths;
+mod render;
+pub(crate) mod runner;
 mod script;
-pub(in crate::client) mod sink;
+pub(crate) mod sink;

@@ -3,35 +3,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::FutureExt as _;
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use stead_driver::{TaskDirs, TaskHandle};
+use stead_model::allocation::TaskPhase;
+use stead_model::task::{ChangeScript, Template};
+use stead_model::{Allocation, Index, Nanos, Steady, Timestamp};
+use stead_sys::error::{self, Kind};
+use stead_sys::tasks::{Stop, Tasks, at_length};
+use stead_template::Dependency;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::change::{self, Change, Gathering};
-use super::files::Files;
+use super::alloc_refs::{Named, Reader};
+use super::change_mode::{self, Change, Gathering};
+use super::data_cache::{self, Knowledge, World};
+use super::file_watch::Files;
 use super::handle::{Looked, Rendered, Templates};
-use super::knowledge::{self, Knowledge, World};
-use super::mentions::{Named, Reader};
-use super::round::{File, Round, Scene};
+use super::render::{File, Round, Scene};
 use super::script;
-use crate::client::alloc::health;
-use crate::client::alloc::lifecycle::Stand;
-use crate::client::site::{self, Site};
-use crate::client::task::event::Happening;
-use crate::client::task::order::{Order, View};
-use crate::client::task::prepare::{self, Attached};
-use crate::client::task::restart::Ending;
-use crate::client::task::signal;
-use crate::client::upstream::{self, Asker, Question, Told};
-use crate::driver::{TaskDirs, TaskHandle};
-use crate::model::allocation::TaskPhase;
-use crate::model::task::{ChangeScript, Template};
-use crate::model::{Allocation, Index, Nanos, Steady, Timestamp};
-use crate::sys::report::{self, Kind};
-use crate::sys::tasks::{Stop, Tasks, at_length};
-use crate::template::Dependency;
+use crate::alloc::health;
+use crate::alloc::lifecycle::Stand;
+use crate::context::{self, Site};
+use crate::task::event::Happening;
+use crate::task::handle::{Order, View};
+use crate::task::prepare::{self, Attached};
+use crate::task::restart::Ending;
+use crate::task::signal;
+use crate::upstream::{self, Asker, Question, Told};
 
 /// A start may wait for this long before people are told what it waits for.
 const PATIENCE: Nanos = Nanos::from_secs(3);
@@ -43,7 +42,7 @@ const QUESTIONS: usize = 1000;
 const NOTED: Nanos = Nanos(100_000_000);
 
 /// Whose templates they are.
-pub(in crate::client) struct Start {
+pub(crate) struct Start {
     pub site: Arc<Site>,
     pub alloc: Arc<Allocation>,
     pub task: String,
@@ -103,7 +102,7 @@ struct Runner {
 }
 
 /// Begins to act for the templates of a task; none when it has none.
-pub(in crate::client) fn run(start: Start, tasks: &Tasks) -> Option<Templates> {
+pub(crate) fn run(start: Start, tasks: &Tasks) -> Option<Templates> {
     let task = start.alloc.group()?.task(&start.task)?;
     let templates = task.templates.clone();
     if templates.is_empty() {
@@ -187,12 +186,12 @@ impl Runner {
                     false
                 }
                 () = self.files.changed() => true,
-                () = site::until_steady(self.gathered) => true,
+                () = context::until_steady(self.gathered) => true,
                 Some(()) = self.acts.next() => {
                     self.tell_next();
                     false
                 }
-                () = site::until_steady(self.wake) => {
+                () = context::until_steady(self.wake) => {
                     self.complain();
                     self.waiting.is_some()
                 }
@@ -297,7 +296,7 @@ impl Runner {
         let (environment, dirs) = match around {
             Ok(around) => around,
             Err(error) => {
-                self.answer(Err(report::chain(&error)));
+                self.answer(Err(error::chain(&error)));
                 return;
             }
         };
@@ -306,7 +305,7 @@ impl Runner {
             World { knowledge, environment: &environment, dirs: &dirs, region, node: &node };
         let told = &self.start.told;
         let denied = &site.settings.denied_functions;
-        let scene = Scene { world, alloc, task, now: site::now(), told, denied };
+        let scene = Scene { world, alloc, task, now: context::now(), told, denied };
         let is_due = |(_, template): &(usize, &Template)| {
             self.waiting.is_some() || !template.once || self.renewed.contains(&template.dest_path)
         };
@@ -330,7 +329,7 @@ impl Runner {
             .iter()
             .filter(|of| !self.asked.contains(*of))
             .filter_map(|of| {
-                Some((of.clone(), knowledge::question(of, &by(of), &alloc.namespace, region)?))
+                Some((of.clone(), data_cache::question(of, &by(of), &alloc.namespace, region)?))
             })
             .collect();
         self.reads.clone_from(&round.reads);
@@ -422,8 +421,8 @@ impl Runner {
                 let text = format!("template `{}`: write: {error}", file.destination);
                 tracing::warn!(alloc = %self.start.alloc.id, task = %self.start.task, "{text}");
                 unwritten = Some(text);
-                let again = site::steady().plus(PATIENCE);
-                site::sooner(&mut self.gathered, again);
+                let again = context::steady().plus(PATIENCE);
+                context::sooner(&mut self.gathered, again);
                 continue;
             }
             self.start.told.insert(file.destination.clone(), file.digest.clone());
@@ -436,7 +435,7 @@ impl Runner {
         if changed.is_empty() {
             return unwritten;
         }
-        self.written = site::now();
+        self.written = context::now();
         self.untold.retain(|known| changed.iter().all(|one| one.dest_path != known.dest_path));
         self.untold.extend(changed);
         self.tell_next();
@@ -452,7 +451,7 @@ impl Runner {
         let what = Change::of(&changed);
         let is_environment = changed.iter().any(|template| template.envvars);
         let instances = self.start.alloc.group().map_or(1, |group| group.count);
-        let splay = change::splay(&changed, &what, instances, site::moment().random);
+        let splay = change_mode::splay(&changed, &what, instances, context::moment().random);
         let (mut view, orders) = (self.start.view.clone(), self.start.orders.clone());
         let (moot, written) = (self.moot.clone(), self.written);
         self.acts.push(Box::pin(async move {
@@ -472,7 +471,7 @@ impl Runner {
     fn is_held_back(&mut self, file: &File) -> bool {
         let template = self.templates.iter().find(|one| one.dest_path == file.named);
         let Some(wait) = template.and_then(|template| template.wait.as_ref()) else { return false };
-        let now = site::steady();
+        let now = context::steady();
         let begin = || Gathering::begin(&file.digest, now);
         let held = self.gathering.entry(file.destination.clone()).or_insert_with(begin);
         held.note(&file.digest, now);
@@ -481,7 +480,7 @@ impl Runner {
             self.gathering.remove(&file.destination);
             return false;
         }
-        site::sooner(&mut self.gathered, ends);
+        context::sooner(&mut self.gathered, ends);
         true
     }
 
@@ -499,9 +498,9 @@ impl Runner {
         if trouble.is_none() {
             self.complained = None;
         }
-        self.wake = trouble.is_some().then(|| site::steady().plus(PATIENCE));
+        self.wake = trouble.is_some().then(|| context::steady().plus(PATIENCE));
         let health = match &trouble {
-            None => health::Templates::Rendered(site::steady()),
+            None => health::Templates::Rendered(context::steady()),
             Some(why) => health::Templates::Broken(why.clone()),
         };
         self.health.send_replace((index, health));

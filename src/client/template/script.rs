@@ -1,9 +1,10 @@
 //! ◇ Scripts that run in a task when a template has changed.
 
-use crate::client::task::event::Happening;
-use crate::driver::{ExecEvent, ExecRequest, TaskHandle};
-use crate::model::task::ChangeScript;
-use crate::sys::report;
+use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
+use stead_model::task::ChangeScript;
+use stead_sys::error;
+
+use crate::task::event::Happening;
 
 /// Runs it and waits for its end. The event tells how it went; nothing of the script's output is kept.
 pub(super) async fn run(task: &TaskHandle, script: &ChangeScript) -> Result<Happening, Happening> {
@@ -35,10 +36,10 @@ pub(super) async fn run(task: &TaskHandle, script: &ChangeScript) -> Result<Happ
             "Template ran script {command} with arguments [{words}] on change but it exited with code: {code}"
         ))),
         Ok(Err(error)) => {
-            let error: crate::driver::DriverError = error;
+            let error: stead_driver::DriverError = error;
             Err(failed(format!(
                 "Template failed to run script {command} with arguments [{words}] on change: {}",
-                report::chain(&error)
+                error::chain(&error)
             )))
         }
         Err(_) => Err(failed(format!(

@@ -11,24 +11,24 @@ use std::time::{Duration, SystemTime};
 use nix::fcntl::{OFlag, RenameFlags, open, openat, renameat, renameat2};
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, unlinkat};
+use stead_model::Timestamp;
+use stead_sys::fs::{Resolve, explained, make_dirs, open_beneath, open_found};
 
-use super::place::Place;
-use crate::model::Timestamp;
-use crate::sys::fs::{Resolve, explained, make_dirs, open_beneath, open_found};
+use super::paths::Place;
 
 /// No file that a template reads is longer.
 const LONGEST: u64 = 16 * 1024 * 1024;
 
 /// Whose the file is and what may be done with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) struct Access {
+pub(crate) struct Access {
     pub mode: u32,
     pub uid: Option<u32>,
     pub gid: Option<u32>,
 }
 
 /// Replaces the file, and makes missing directories.
-pub(in crate::client) fn write(place: &Place, bytes: &[u8], access: Access) -> io::Result<()> {
+pub(crate) fn write(place: &Place, bytes: &[u8], access: Access) -> io::Result<()> {
     let name = place.path.file_name().ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidInput, "the destination names no file")
     })?;
@@ -81,7 +81,7 @@ fn write_new(parent: BorrowedFd<'_>, name: &OsStr, bytes: &[u8], access: Access)
 }
 
 /// A file of the task. A fifo or a device that the task put there is none.
-pub(in crate::client) fn read(place: &Place) -> io::Result<Vec<u8>> {
+pub(crate) fn read(place: &Place) -> io::Result<Vec<u8>> {
     let file = File::from(open_found(found(place)?, OFlag::O_RDONLY)?);
     let mut bytes = Vec::new();
     file.take(LONGEST + 1).read_to_end(&mut bytes)?;
@@ -93,14 +93,14 @@ pub(in crate::client) fn read(place: &Place) -> io::Result<Vec<u8>> {
 }
 
 /// When the file says that it was written.
-pub(in crate::client) fn dated(place: &Place) -> Option<Timestamp> {
+pub(crate) fn dated(place: &Place) -> Option<Timestamp> {
     let modified = File::from(found(place).ok()?).metadata().ok()?.modified().ok()?;
     let since = modified.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     Some(Timestamp(i64::try_from(since.as_nanos()).ok()?))
 }
 
 /// Has the file say that it was written at `time`.
-pub(in crate::client) fn date(place: &Place, time: Timestamp) -> io::Result<()> {
+pub(crate) fn date(place: &Place, time: Timestamp) -> io::Result<()> {
     let since = Duration::from_nanos(u64::try_from(time.0).unwrap_or(0));
     let file = File::from(open_found(found(place)?, OFlag::O_RDONLY)?);
     file.set_modified(SystemTime::UNIX_EPOCH + since)

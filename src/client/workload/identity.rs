@@ -1,8 +1,8 @@
 //! ◆ The tokens of a task: where it finds them, and when it gets new ones.
 
-use crate::model::task::WorkloadIdentity;
-use crate::model::{Nanos, Timestamp};
-use crate::secrets::token::Claims;
+use stead_model::jwt::Claims;
+use stead_model::task::WorkloadIdentity;
+use stead_model::{Nanos, Timestamp};
 
 /// The variable that shows a token.
 pub fn variable(identity: &WorkloadIdentity) -> String {
@@ -33,18 +33,17 @@ pub fn renewal(token: &str) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
+    use stead_model::KeyId;
+    use stead_model::jwt::{self, Algorithm};
+
     use super::*;
-    use crate::model::RootKey;
-    use crate::secrets::token::Algorithm;
-    use crate::secrets::{KeyEncryptionKey, Keyring};
 
     #[test]
     fn a_token_is_renewed_after_half_of_its_life() {
-        let keyring = Keyring::new(KeyEncryptionKey::in_memory());
-        let root_key: RootKey = keyring.make(Timestamp(1));
         let due = |exp: Option<i64>, jti: &str| {
             let claims = Claims { iat: 1_000, exp, jti: jti.to_owned(), ..Claims::default() };
-            renewal(&keyring.sign(&root_key, Algorithm::Ed25519, &claims).unwrap())
+            let message = jwt::message(Algorithm::Ed25519, &KeyId::from("key"), &claims);
+            renewal(&jwt::signed(&message, b"signature"))
         };
         assert_eq!(due(None, ""), None);
         assert_eq!(renewal("x"), Some(Timestamp::NEVER));

@@ -11,7 +11,7 @@
 //! each time the task starts.
 
 pub mod identity;
-pub(in crate::client) mod runner;
+pub(crate) mod runner;
 pub mod secret;
 pub mod socket;
 

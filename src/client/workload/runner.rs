@@ -2,31 +2,31 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use stead_driver::Isolation;
+use stead_model::task::WorkloadIdentity;
+use stead_model::{Allocation, Task, Timestamp, Variable};
+use stead_sys::error;
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::DropGuard;
 
 use super::secret::{self, Secret};
 use super::socket::{self, TaskSocket};
 use super::{Given, identity};
-use crate::client::alloc::dir::AllocDir;
-use crate::client::site::{self, Site};
-use crate::client::task::event::Happening;
-use crate::client::task::order::{Order, View};
-use crate::client::task::prepare::{Attached, Place, PrepareError};
-use crate::client::task::restart::Ending;
-use crate::client::task::signal;
-use crate::client::template::place;
-use crate::client::template::sink::{self, Access};
-use crate::client::upstream::{Asker, Question, Told, UpstreamError, retry_after};
-use crate::driver::Isolation;
-use crate::model::task::WorkloadIdentity;
-use crate::model::{Allocation, Task, Timestamp, Variable};
-use crate::sys::report;
-use crate::sys::tasks::{Stop, Tasks};
+use crate::alloc::dir::AllocDir;
+use crate::context::{self, Site};
+use crate::task::event::Happening;
+use crate::task::handle::{Order, View};
+use crate::task::prepare::{Attached, Place, PrepareError};
+use crate::task::restart::Ending;
+use crate::task::signal;
+use crate::template::paths;
+use crate::template::sink::{self, Access};
+use crate::upstream::{Asker, Question, Told, UpstreamError, retry_after};
 
 /// What the cluster gives to one task.
 #[derive(Debug)]
-pub(in crate::client) struct Workload {
+pub(crate) struct Workload {
     site: Arc<Site>,
     alloc: Arc<Allocation>,
     task: String,
@@ -40,7 +40,7 @@ pub(in crate::client) struct Workload {
 }
 
 impl Workload {
-    pub(in crate::client) fn new(
+    pub(crate) fn new(
         site: &Arc<Site>,
         alloc: &Arc<Allocation>,
         task: &str,
@@ -59,12 +59,12 @@ impl Workload {
     }
 
     /// What the task finds around it. It changes when the task is given something.
-    pub(in crate::client) fn attached(&self) -> watch::Receiver<Arc<Attached>> {
+    pub(crate) fn attached(&self) -> watch::Receiver<Arc<Attached>> {
         self.own.subscribe()
     }
 
     /// Waits until everything is there that the task needs to start.
-    pub(in crate::client) async fn ready(
+    pub(crate) async fn ready(
         &self,
         tell: impl Fn(Happening),
     ) -> Result<Arc<Attached>, PrepareError> {
@@ -95,12 +95,12 @@ impl Workload {
     }
 
     /// The task has ended: nobody asks on its socket any more.
-    pub(in crate::client) fn close(&self) {
+    pub(crate) fn close(&self) {
         drop(self.socket.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 
     /// Looks after a task while the agent runs.
-    pub(in crate::client) async fn run(
+    pub(crate) async fn run(
         self: Arc<Self>,
         view: watch::Receiver<View>,
         orders: mpsc::WeakSender<Order>,
@@ -137,7 +137,7 @@ impl Workload {
         while !self.own.borrow().is_made {
             let Err(error) = self.ready(|_| {}).await else { return };
             if failures == 0 {
-                self.warn("what it was given is not known yet", &report::chain(&error));
+                self.warn("what it was given is not known yet", &error::chain(&error));
             }
             failures += 1;
             tokio::time::sleep(retry_after(failures)).await;
@@ -160,11 +160,11 @@ impl Workload {
                 kept.map_or(Some(Timestamp::NEVER), |token| identity::renewal(&token))
             };
             let Some(next) = identities.iter().filter_map(renewal).min() else { return };
-            site::until(Some(next)).await;
+            context::until(Some(next)).await;
             if !view.borrow().running {
                 continue;
             }
-            let now = site::now();
+            let now = context::now();
             for identity in &identities {
                 if renewal(identity).is_none_or(|due| due > now) {
                     continue;
@@ -182,7 +182,7 @@ impl Workload {
                         tell(identity, &orders).await;
                     }
                     Err(error) => {
-                        self.warn("its token is not renewed", &report::chain(&error));
+                        self.warn("its token is not renewed", &error::chain(&error));
                         tokio::time::sleep(retry_after(usize::MAX)).await;
                     }
                 }
@@ -204,7 +204,7 @@ impl Workload {
 
     async fn token(&self, identity: &WorkloadIdentity) -> Result<String, PrepareError> {
         let is_fresh =
-            |token: &String| identity::renewal(token).is_none_or(|due| due > site::now());
+            |token: &String| identity::renewal(token).is_none_or(|due| due > context::now());
         if let Some(token) = self.kept(identity).filter(is_fresh) {
             return Ok(token);
         }
@@ -281,14 +281,14 @@ impl Workload {
         AllocDir::new(&self.site.settings.alloc_dir, &self.alloc.id)
     }
 
-    fn place(&self, path: &str) -> place::Place {
+    fn place(&self, path: &str) -> paths::Place {
         let base = self.dir().task(&self.task);
-        place::Place { base, path: path.trim_start_matches('/').into() }
+        paths::Place { base, path: path.trim_start_matches('/').into() }
     }
 
-    fn private(&self, identity: &WorkloadIdentity) -> place::Place {
+    fn private(&self, identity: &WorkloadIdentity) -> paths::Place {
         let base = self.site.private_dir(&self.alloc.id).task(&self.task);
-        place::Place { base, path: kept_at(identity).into() }
+        paths::Place { base, path: kept_at(identity).into() }
     }
 
     fn write(&self, path: &str, text: &str, access: Access) -> Result<(), PrepareError> {
@@ -300,7 +300,7 @@ impl Workload {
     fn uid(&self, task: &Task) -> Option<u32> {
         let driver = self.site.drivers.get(&task.driver).ok()?;
         match driver.isolation() {
-            Isolation::None | Isolation::Chroot => crate::driver::uid(&task.user),
+            Isolation::None | Isolation::Chroot => stead_driver::uid(&task.user),
             Isolation::Image => task.user.split(':').next()?.parse().ok(),
         }
     }
@@ -321,7 +321,7 @@ fn refused(what: String, source: UpstreamError) -> PrepareError {
 
 fn unexpected(what: String) -> PrepareError {
     let reason = "they answered another question".to_owned();
-    refused(what, UpstreamError { kind: report::Kind::Internal, reason })
+    refused(what, UpstreamError { kind: error::Kind::Internal, reason })
 }
 
 /// Does to the task what its identity asks for when there is a new token.

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-
-use crate::model::task::secret_references;
-use crate::model::{Items, Task, VariableKey};
+use stead_model::task::secret_references;
+use stead_model::{Items, Task, VariableKey};
 
 /// A variable that a task calls by a name of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,22 +8,12 @@ use std::path::Path;
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
+use stead_sys::fs::{listen_in, open_beneath};
+pub use stead_sys::task_socket::TaskSocket;
 use tokio::net::UnixListener;
-
-use crate::sys::fs::{listen_in, open_beneath};
-use crate::sys::tasks::Stop;
 
 /// Its name in the task's secrets directory.
 const NAME: &str = "api.sock";
-
-/// A socket of a task, and what says that nobody asks on it any more.
-#[derive(Debug)]
-pub struct TaskSocket {
-    /// Where the task connects.
-    pub listener: UnixListener,
-    /// Told when the task has ended.
-    pub stop: Stop,
-}
 
 /// Listens in the secrets of the task in `task_dir`. An earlier agent's socket, which nobody answers, makes room.
 pub(super) fn listen(task_dir: &Path) -> io::Result<UnixListener> {

@@ -79,11 +79,12 @@ pub(super) fn attach(cgroup: BorrowedFd<'_>, program: &[Instruction]) -> io::Res
 
 #[cfg(test)]
 mod tests {
-    use super::super::devices::{STANDARD, program};
-    use super::*;
     use std::fs::{self, File};
     use std::os::fd::AsFd as _;
     use std::path::PathBuf;
+
+    use super::super::devices::{STANDARD, program};
+    use super::*;
 
     struct Temporary(PathBuf);
 
@@ -112,7 +113,7 @@ mod tests {
         attach(File::open(&cgroup.0).unwrap().as_fd(), &program(&STANDARD)).unwrap();
         let script = "echo $$ > $0/cgroup.procs && echo x > /dev/null && head -c 1 /dev/zero > /dev/null \
                       && ! head -c 1 /dev/kmsg > /dev/null 2>&1";
-        let mut command = crate::sys::command::command("sh");
+        let mut command = stead_sys::command::command("sh");
         let status = command.args(["-c", script]).arg(&cgroup.0).status().unwrap();
         assert!(status.success());
     }

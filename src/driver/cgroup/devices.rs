@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// What a rule is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) enum Kind {
+pub(crate) enum Kind {
     Block,
     Char,
 }
@@ -29,14 +29,14 @@ impl Kind {
     }
 }
 
-pub(in crate::driver) const MKNOD: i32 = 1;
-pub(in crate::driver) const READ: i32 = 2;
-pub(in crate::driver) const WRITE: i32 = 4;
+pub(crate) const MKNOD: i32 = 1;
+pub(crate) const READ: i32 = 2;
+pub(crate) const WRITE: i32 = 4;
 const ALL: i32 = MKNOD | READ | WRITE;
 
 /// Something that is allowed; all else is not. `None` stands for any number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::driver) struct Rule {
+pub(crate) struct Rule {
     pub kind: Kind,
     pub major: Option<u32>,
     pub minor: Option<u32>,
@@ -50,7 +50,7 @@ impl Rule {
     }
 
     /// From the letters of the jobspec: `r`, `w`, `m`.
-    pub(in crate::driver) fn new(kind: Kind, major: u32, minor: u32, letters: &str) -> Self {
+    pub(crate) fn new(kind: Kind, major: u32, minor: u32, letters: &str) -> Self {
         let bit = |letter, bit| if letters.contains(letter) { bit } else { 0 };
         let access = bit('m', MKNOD) | bit('r', READ) | bit('w', WRITE);
         Self { kind, major: Some(major), minor: Some(minor), access }
@@ -58,7 +58,7 @@ impl Rule {
 }
 
 /// Docker's list: any node may be made, but only these opened.
-pub(in crate::driver) const STANDARD: [Rule; 11] = [
+pub(crate) const STANDARD: [Rule; 11] = [
     Rule { kind: Kind::Char, major: None, minor: None, access: MKNOD },
     Rule { kind: Kind::Block, major: None, minor: None, access: MKNOD },
     Rule::char(1, Some(3)), // null
@@ -137,8 +137,9 @@ pub(super) fn program(rules: &[Rule]) -> Vec<Instruction> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     /// Runs the program as the kernel would.
     fn run(program: &[Instruction], kind: i32, access: i32, major: u32, minor: u32) -> bool {

@@ -1,7 +1,6 @@
 //! ◇ Killing everything in a cgroup, faster than a fork bomb grows.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill as send};

@@ -4,18 +4,18 @@ use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 
-use crate::driver::context::Resources;
+use crate::context::Resources;
 
 /// Which interface the controllers have. The hybrid layout is v1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::driver) enum Version {
+pub(crate) enum Version {
     V1,
     V2,
 }
 
 /// A task's limits: its resources and what its driver's config adds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) struct Limits {
+pub(crate) struct Limits {
     pub cpu_shares: u64,
     /// Microseconds of CPU time per period, and the period.
     pub cpu_quota: Option<(u64, u64)>,
@@ -28,7 +28,7 @@ pub(in crate::driver) struct Limits {
 }
 
 impl Limits {
-    pub(in crate::driver) fn of(resources: &Resources) -> Self {
+    pub(crate) fn of(resources: &Resources) -> Self {
         Self {
             cpu_shares: resources.cpu_shares,
             cpu_quota: None,

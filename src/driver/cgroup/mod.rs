@@ -5,10 +5,10 @@
 //! here, so a container and a raw process are limited by the same few lines.
 
 mod bpf;
-pub(super) mod devices;
+pub(crate) mod devices;
 mod kill;
-pub(super) mod limits;
-pub(super) mod stats;
+pub(crate) mod limits;
+pub(crate) mod stats;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -18,9 +18,9 @@ use std::sync::OnceLock;
 
 use nix::poll::{PollTimeout, poll};
 use nix::sys::statfs::{CGROUP2_SUPER_MAGIC, statfs};
+use stead_model::cpuset;
 
 use self::limits::{Limits, Setting, Version};
-use crate::model::cores;
 
 /// v1 controllers a task is put into. Others (blkio, devices, …) libcontainer joins by itself.
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "cpuset", "freezer", "memory", "pids"];
@@ -30,14 +30,14 @@ const USUAL: &str = "/sys/fs/cgroup";
 
 /// Where the cgroup filesystems are mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(crate) enum Layout {
     /// Each mount with its controllers.
     V1(Vec<(Vec<String>, PathBuf)>),
     V2(PathBuf),
 }
 
 impl Layout {
-    pub(super) fn detect() -> io::Result<Self> {
+    pub(crate) fn detect() -> io::Result<Self> {
         // It stays as it is while the machine runs, and each container adds to the list that it is found in.
         static FOUND: OnceLock<Layout> = OnceLock::new();
         if let Some(found) = FOUND.get() {
@@ -82,7 +82,7 @@ impl Layout {
         if v1.is_empty() { v2.map(Self::V2) } else { Some(Self::V1(v1)) }
     }
 
-    pub(super) fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         match self {
             Self::V1(_) => Version::V1,
             Self::V2(_) => Version::V2,
@@ -109,23 +109,23 @@ impl Layout {
 
 /// One task's cgroup. It need not exist.
 #[derive(Debug, Clone)]
-pub(super) struct Cgroup {
+pub(crate) struct Cgroup {
     layout: Layout,
     /// Below each mount, without a leading slash.
     path: PathBuf,
 }
 
 impl Cgroup {
-    pub(super) fn of(parent: &str, alloc_id: &str, task: &str) -> io::Result<Self> {
+    pub(crate) fn of(parent: &str, alloc_id: &str, task: &str) -> io::Result<Self> {
         Ok(Self { layout: Layout::detect()?, path: path_of(parent, alloc_id, task) })
     }
 
     /// As the OCI spec wants it.
-    pub(super) fn absolute(&self) -> PathBuf {
+    pub(crate) fn absolute(&self) -> PathBuf {
         Path::new("/").join(&self.path)
     }
 
-    pub(super) fn version(&self) -> Version {
+    pub(crate) fn version(&self) -> Version {
         self.layout.version()
     }
 
@@ -139,7 +139,7 @@ impl Cgroup {
     }
 
     /// Makes the cgroup and sets the limits. An existing one is used as it is and limited again.
-    pub(super) fn create(&self, limits: &Limits) -> io::Result<()> {
+    pub(crate) fn create(&self, limits: &Limits) -> io::Result<()> {
         if let Layout::V2(mount) = &self.layout {
             delegate(mount, &self.path)?;
         }
@@ -162,7 +162,7 @@ impl Cgroup {
 
     /// Keeps every device but the listed ones from the processes in it. On v1 libcontainer does that, with rules
     /// of the same meaning. Fails on a v2 kernel without `CGROUP_BPF`.
-    pub(super) fn guard_devices(&self, rules: &[devices::Rule]) -> io::Result<()> {
+    pub(crate) fn guard_devices(&self, rules: &[devices::Rule]) -> io::Result<()> {
         match &self.layout {
             Layout::V1(_) => Ok(()),
             Layout::V2(mount) => {
@@ -173,7 +173,7 @@ impl Cgroup {
     }
 
     /// Open files: a process with one thread that writes `0` into each has joined.
-    pub(super) fn entrances(&self) -> io::Result<Vec<File>> {
+    pub(crate) fn entrances(&self) -> io::Result<Vec<File>> {
         let file = match self.version() {
             // A thread that moves itself alone need not wait for an RCU grace period, as whole processes do.
             Version::V1 => "tasks",
@@ -184,7 +184,7 @@ impl Cgroup {
     }
 
     /// Every process in it and below it.
-    pub(super) fn pids(&self) -> Vec<i32> {
+    pub(crate) fn pids(&self) -> Vec<i32> {
         // The pids and the freezer controllers see the same processes; memory is there even where they are not.
         let dir = ["pids", "freezer", "memory", "cpu"].iter().find_map(|name| self.dir(name));
         let mut pids = Vec::new();
@@ -195,12 +195,12 @@ impl Cgroup {
     }
 
     /// Kills every process in it, also those that fork while this runs, and waits until they are gone.
-    pub(super) fn kill(&self) -> io::Result<()> {
+    pub(crate) fn kill(&self) -> io::Result<()> {
         kill::kill(self)
     }
 
     /// How many processes the kernel killed in it for want of memory.
-    pub(super) fn oom_kills(&self) -> u64 {
+    pub(crate) fn oom_kills(&self) -> u64 {
         let Some(dir) = self.dir("memory") else { return 0 };
         let file = match self.version() {
             Version::V1 => "memory.oom_control",
@@ -213,7 +213,7 @@ impl Cgroup {
     }
 
     /// Removes it in every hierarchy, also those that libcontainer joined. Nothing there is no error.
-    pub(super) fn remove(&self) -> io::Result<()> {
+    pub(crate) fn remove(&self) -> io::Result<()> {
         let mut dirs = self.dirs();
         if let Layout::V1(_) = self.layout {
             // Every mounted hierarchy, named or not: what is not there is skipped.
@@ -232,7 +232,7 @@ impl Cgroup {
 ///
 /// The first one after a quiet time waits for an RCU grace period, 6 to 20 ms; those that follow soon do not
 /// (`cgroup_threadgroup_rwsem`, kernel/rcu/sync.c). This takes the wait on itself, by moving the caller to where it is.
-pub(super) fn expect_moves() {
+pub(crate) fn expect_moves() {
     let Ok(layout) = Layout::detect() else { return };
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let place = match &layout {
@@ -278,7 +278,7 @@ fn path_of(parent: &str, alloc_id: &str, task: &str) -> PathBuf {
 }
 
 /// Kills and removes every cgroup of an allocation below `parent`.
-pub(super) fn end_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
+pub(crate) fn end_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
     let layout = Layout::detect()?;
     let parent = Path::new(parent.trim_matches('/'));
     let start = format!("{alloc_id}.");
@@ -294,7 +294,7 @@ pub(super) fn end_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
 }
 
 /// Lets tasks of `parent` (each an allocation and a name) run on every core but `taken`; on all where that would leave none.
-pub(super) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) -> io::Result<()> {
+pub(crate) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) -> io::Result<()> {
     let layout = Layout::detect()?;
     let Some(mount) = layout.mount_of("cpuset") else { return Ok(()) };
     let all = match layout.version() {
@@ -303,13 +303,13 @@ pub(super) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) 
     };
     let all = mount.join(parent.trim_matches('/')).join(all);
     let all = match fs::read_to_string(all) {
-        Ok(text) => cores::read(&text),
+        Ok(text) => cpuset::read(&text),
         // No task has been there yet, or the kernel has no such controller.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
     let left: Vec<u16> = all.iter().copied().filter(|core| !taken.contains(core)).collect();
-    let left = cores::list(if left.is_empty() { &all } else { &left });
+    let left = cpuset::list(if left.is_empty() { &all } else { &left });
     let mut result = Ok(());
     for (alloc_id, task) in tasks {
         let file = mount.join(path_of(parent, alloc_id, task)).join("cpuset.cpus");
@@ -334,7 +334,7 @@ pub(super) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) 
 ///
 /// A shim tells how its task ended before it removes the cgroup, so one without processes is about to go: it is waited for,
 /// for a second at most.
-pub(super) fn remove_parent(parent: &str) {
+pub(crate) fn remove_parent(parent: &str) {
     let parent = parent.trim_matches('/');
     if parent.is_empty() {
         return;

@@ -51,12 +51,12 @@ fn text(dir: &Path, file: &str) -> String {
 }
 
 /// Reads the counters. What the kernel does not offer is 0.
-pub(in crate::driver) fn read(cgroup: &Cgroup) -> TaskStats {
+pub(crate) fn read(cgroup: &Cgroup) -> TaskStats {
     let mut stats = match cgroup.version() {
         Version::V1 => read_v1(cgroup),
         Version::V2 => cgroup.dir("cgroup").map(|dir| read_v2(&dir)).unwrap_or_default(),
     };
-    stats.at = crate::sys::clock::unix_nanos();
+    stats.at = stead_sys::clock::unix_nanos();
     stats.pids = cgroup.pids();
     stats
 }

@@ -1,6 +1,6 @@
 //! ◆ Which capabilities a container gets.
 
-use super::super::DriverError;
+use crate::DriverError;
 
 /// Docker's set without `CAP_NET_RAW`, as Nomad has it: with that, a container can pass itself off as its neighbours on the bridge
 /// (CVE-2021-32575). Ping needs none: see `net.ipv4.ping_group_range`.

@@ -6,9 +6,9 @@ use serde_json::{Map, Value};
 
 use super::caps::{self, Wish};
 use super::plan::{ContainerPlan, Root, Trait};
-use crate::driver::config::{Keys, Schema};
-use crate::driver::plan::{Plan, Work};
-use crate::driver::{DriverError, Settings};
+use crate::config::{Keys, Schema};
+use crate::plan::{Plan, Work};
+use crate::{DriverError, Settings};
 
 const DRIVER: &str = "exec";
 
@@ -22,10 +22,7 @@ const SCHEMA: Schema = Schema {
 pub(super) const HOST_DIRS: [&str; 9] =
     ["/bin", "/etc", "/lib", "/lib32", "/lib64", "/libx32", "/run/resolvconf", "/sbin", "/usr"];
 
-pub(in crate::driver) fn plan(
-    config: &Map<String, Value>,
-    settings: &Settings,
-) -> Result<Plan, DriverError> {
+pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
     let work_dir = keys.text("work_dir")?.filter(|dir| !dir.is_empty());
     if work_dir.as_ref().is_some_and(|dir| !dir.starts_with('/')) {
@@ -61,8 +58,9 @@ pub(in crate::driver) fn plan(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_command_is_required_and_the_keys_are_checked() {

@@ -8,10 +8,10 @@ use super::caps::{self, Wish};
 use super::etc::HOST_GATEWAY;
 use super::mounts::{self, HostPaths};
 use super::plan::{Bounds, ContainerPlan, Dns, Network, Root, Trait, Ulimit};
-use crate::driver::config::{Keys, Schema};
-use crate::driver::context::Device;
-use crate::driver::plan::{ImageNeed, NetworkNeed, Plan, RegistryAuth, Work};
-use crate::driver::{DriverError, Settings};
+use crate::config::{Keys, Schema};
+use crate::context::Device;
+use crate::plan::{ImageNeed, NetworkNeed, Plan, RegistryAuth, Work};
+use crate::{DriverError, Settings};
 
 const DRIVER: &str = "docker";
 
@@ -106,10 +106,7 @@ const DEVICE: Schema = Schema {
 /// Docker's own checks of an image have no effect here: Nomad's are the job's.
 const HEALTHCHECKS: Schema = Schema { driver: DRIVER, known: &["disable"], unsupported: &[] };
 
-pub(in crate::driver) fn plan(
-    config: &Map<String, Value>,
-    settings: &Settings,
-) -> Result<Plan, DriverError> {
+pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
     let keys = Keys::check(&SCHEMA, config)?;
     keys.blocks("healthchecks", &HEALTHCHECKS)?;
     keys.natural("container_exists_attempts")?;

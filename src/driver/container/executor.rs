@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid, fork};
 
-use super::program;
+use super::entrypoint;
 
 #[derive(Clone, Default)]
 pub(super) struct Last {
@@ -28,15 +28,15 @@ impl Executor for Last {
             set_size(columns, rows);
         }
         if let Some(filter) = &self.filter {
-            super::filter::load(filter).map_err(|error| {
+            super::seccomp_bpf::load(filter).map_err(|error| {
                 ExecutorError::Other(format!("set its seccomp filter: {error}"))
             })?;
         }
-        if self.init { init(spec) } else { program::run(spec) }
+        if self.init { init(spec) } else { entrypoint::run(spec) }
     }
 
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
-        program::find(spec).map(drop).map_err(ExecutorValidationError::ArgValidationError)
+        entrypoint::find(spec).map(drop).map_err(ExecutorValidationError::ArgValidationError)
     }
 }
 
@@ -58,7 +58,7 @@ fn init(spec: &Spec) -> Result<(), ExecutorError> {
     match unsafe { fork() }.map_err(failed)? {
         ForkResult::Child => {
             before.thread_set_mask().map_err(failed)?;
-            program::run(spec)
+            entrypoint::run(spec)
         }
         ForkResult::Parent { child } => {
             rename();

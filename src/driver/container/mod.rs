@@ -18,18 +18,18 @@
 //! `CAP_MKNOD` and its root is mounted `nodev`, so the nodes it is given are all it has.
 
 mod caps;
-pub(super) mod chroot;
-pub(super) mod config;
+pub(crate) mod chroot;
+pub(crate) mod config;
+mod entrypoint;
 mod etc;
 mod executor;
-pub(super) mod filter;
-pub(super) mod mounts;
-pub(super) mod plan;
-mod program;
+pub(crate) mod mounts;
+pub(crate) mod plan;
 mod rootfs;
-pub(super) mod runtime;
+pub(crate) mod runtime;
 mod seccomp;
-pub(super) mod setup;
+pub(crate) mod seccomp_bpf;
+pub(crate) mod setup;
 mod spec;
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ use super::Fingerprint;
 use super::cgroup::Layout;
 
 /// What both isolated drivers need of the node.
-pub(super) fn fingerprint(name: &str) -> Fingerprint {
+pub(crate) fn fingerprint(name: &str) -> Fingerprint {
     let missing = missing();
     let mut attributes = BTreeMap::new();
     if missing.is_none() {

@@ -3,8 +3,8 @@
 use std::path::{Component, Path, PathBuf};
 
 use super::plan::{Missing, PlannedMount, Reach, Source};
-use crate::driver::DriverError;
-use crate::driver::config::{Keys, Schema};
+use crate::DriverError;
+use crate::config::{Keys, Schema};
 
 const DRIVER: &str = "docker";
 
@@ -176,8 +176,9 @@ fn target_of(text: &str) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::{Value, json};
+
+    use super::*;
 
     const SCHEMA: Schema =
         Schema { driver: DRIVER, known: &["volumes", "mount", "mounts"], unsupported: &[] };

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::driver::context::Device;
+use crate::context::Device;
 
 /// What the root of the container is made of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) enum Root {
+pub(crate) enum Root {
     /// The layers of [`crate::driver::ImageRoot`].
     Image,
     /// Read-only binds of the host's system directories.
@@ -18,7 +18,7 @@ pub(in crate::driver) enum Root {
 
 /// Where a container's network is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) enum Network {
+pub(crate) enum Network {
     /// The group's namespace, or the host's when the group has none.
     Group,
     Host,
@@ -28,7 +28,7 @@ pub(in crate::driver) enum Network {
 
 /// A switch that is off unless the config turns it on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::driver) enum Trait {
+pub(crate) enum Trait {
     Privileged,
     ReadonlyRootfs,
     /// No seccomp filter.
@@ -50,7 +50,7 @@ pub(in crate::driver) enum Trait {
 
 /// When a container's process is given its seccomp filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::driver) enum Confinement {
+pub(crate) enum Confinement {
     /// Never.
     None,
     /// By libcontainer, while it still has the capabilities for it: it may gain privileges later.
@@ -61,7 +61,7 @@ pub(in crate::driver) enum Confinement {
 
 /// Where a mount's content is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) enum Source {
+pub(crate) enum Source {
     /// An absolute path of the host, which its owner allowed.
     Host(PathBuf),
     /// Below the task's directory; must not lead out of it.
@@ -76,7 +76,7 @@ pub(in crate::driver) enum Source {
 
 /// A mount the config asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) struct PlannedMount {
+pub(crate) struct PlannedMount {
     pub source: Source,
     pub target: PathBuf,
     pub read_only: bool,
@@ -88,7 +88,7 @@ pub(in crate::driver) struct PlannedMount {
 
 /// Whether a mount shows what the host mounts below its source later.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) enum Reach {
+pub(crate) enum Reach {
     /// It does not: `rprivate`.
     #[default]
     Alone,
@@ -98,7 +98,7 @@ pub(in crate::driver) enum Reach {
 
 /// What becomes of a mount whose source is not there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) enum Missing {
+pub(crate) enum Missing {
     /// It is made, as a directory.
     Made,
     /// The task does not start.
@@ -107,7 +107,7 @@ pub(in crate::driver) enum Missing {
 
 /// A limit of setrlimit(2).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) struct Ulimit {
+pub(crate) struct Ulimit {
     /// `RLIMIT_NOFILE` …
     pub name: String,
     pub soft: u64,
@@ -116,21 +116,21 @@ pub(in crate::driver) struct Ulimit {
 
 /// Lines of the container's resolv.conf, instead of the group's.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) struct Dns {
+pub(crate) struct Dns {
     pub servers: Vec<String>,
     pub search: Vec<String>,
     pub options: Vec<String>,
 }
 
 impl Dns {
-    pub(in crate::driver) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.servers.is_empty() && self.search.is_empty() && self.options.is_empty()
     }
 }
 
 /// Resources beyond the jobspec's block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) struct Bounds {
+pub(crate) struct Bounds {
     pub pids: Option<u64>,
     /// Bytes; the block's memory is then the reservation.
     pub memory: Option<u64>,
@@ -143,7 +143,7 @@ pub(in crate::driver) struct Bounds {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::driver) struct ContainerPlan {
+pub(crate) struct ContainerPlan {
     pub root: Root,
     pub entrypoint: Option<Vec<String>>,
     pub command: Option<String>,
@@ -165,11 +165,11 @@ pub(in crate::driver) struct ContainerPlan {
 }
 
 impl ContainerPlan {
-    pub(in crate::driver) fn is(&self, switch: Trait) -> bool {
+    pub(crate) fn is(&self, switch: Trait) -> bool {
         self.traits.contains(&switch)
     }
 
-    pub(in crate::driver) fn confinement(&self) -> Confinement {
+    pub(crate) fn confinement(&self) -> Confinement {
         if self.is(Trait::Privileged) || self.is(Trait::Unconfined) {
             Confinement::None
         } else if self.is(Trait::NewPrivileges) {

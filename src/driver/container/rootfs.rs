@@ -14,9 +14,9 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
+use stead_sys::fs::{Resolve, make_dirs, open_beneath, open_found, open_in_root};
 
 use super::plan::{Missing, Reach};
-use crate::sys::fs::{Resolve, make_dirs, open_beneath, open_found, open_in_root};
 
 /// Mounts made from here on are seen by nobody else and vanish with the last process that sees them.
 /// The host's own changes still come in.

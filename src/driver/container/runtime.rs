@@ -15,12 +15,12 @@ use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use serde_json::{Value, json};
+use stead_sys::fs::listen_in;
 
 use super::executor::Last;
 use super::plan::{Confinement, ContainerPlan, Trait};
-use crate::driver::error::told;
-use crate::driver::shim::records::{MEMORY, write_private};
-use crate::sys::fs::listen_in;
+use crate::error::told;
+use crate::shim::state_files::{MEMORY, write_private};
 
 /// What libcontainer puts before the words of [`Last`] when that refuses to go on, and after them when the rest could
 /// not be removed while it was still dying. That is ours to remove.
@@ -51,11 +51,11 @@ const ID: &str = "task";
 /// What libcontainer knows of the container, in a directory of its id below the root path.
 const STATE: &str = "state.json";
 /// The container's seccomp filter, which the agent put there.
-pub(in crate::driver) const FILTER: &str = "filter.bpf";
+pub(crate) const FILTER: &str = "filter.bpf";
 
 /// What a process in the container reads and writes.
 #[derive(Debug)]
-pub(in crate::driver) enum Stdio {
+pub(crate) enum Stdio {
     Files {
         stdin: OwnedFd,
         stdout: OwnedFd,
@@ -67,7 +67,7 @@ pub(in crate::driver) enum Stdio {
 
 /// A process in the container, a child of the caller.
 #[derive(Debug)]
-pub(in crate::driver) struct Started {
+pub(crate) struct Started {
     pub pid: i32,
     /// The master's side, for [`Stdio::Terminal`].
     pub terminal: Option<OwnedFd>,
@@ -128,11 +128,7 @@ fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {
 }
 
 /// Creates and starts the container of the bundle in `dir`.
-pub(in crate::driver) fn start(
-    dir: &Path,
-    plan: &ContainerPlan,
-    stdio: Stdio,
-) -> Result<Started, String> {
+pub(crate) fn start(dir: &Path, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
     let filter = match plan.confinement() {
         Confinement::None | Confinement::Early => None,
         Confinement::Late => Some(filter(dir)?),
@@ -157,7 +153,7 @@ fn filter(dir: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Runs `args` in the container of `dir`, as its own process is run, with `env` added.
-pub(in crate::driver) fn exec(
+pub(crate) fn exec(
     dir: &Path,
     plan: &ContainerPlan,
     args: &[String],

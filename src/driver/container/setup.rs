@@ -1,43 +1,42 @@
 //! ◇ From a plan to a bundle that libcontainer can start: the root, the binds, the user, config.json.
 
-use std::fs;
-use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use nix::fcntl::{OFlag, open};
 use nix::mount::MsFlags;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::stat::{Mode, major, minor};
+use stead_sys::fs::{Resolve, make_dirs};
 
 use super::chroot::HOST_DIRS;
 use super::plan::{ContainerPlan, Missing, Network, Reach, Root, Source};
 use super::rootfs::{self, Access, Shape};
 use super::spec::{self, Bind, DeviceNode, Guard, Input};
 use super::{caps, etc, runtime};
-use crate::driver::cgroup::Cgroup;
-use crate::driver::cgroup::devices::{Kind, Rule, STANDARD};
-use crate::driver::cgroup::limits::Limits;
-use crate::driver::container::plan::Trait;
-use crate::driver::context::{Device, TaskContext};
-use crate::driver::error::failed_to;
-use crate::driver::users::{self, Identity};
-use crate::sys::fs::{Resolve, make_dirs};
+use crate::cgroup::Cgroup;
+use crate::cgroup::devices::{Kind, Rule, STANDARD};
+use crate::cgroup::limits::Limits;
+use crate::container::plan::Trait;
+use crate::context::{Device, TaskContext};
+use crate::error::failed_to;
+use crate::users::{self, Identity};
 
 /// Where the output of a group's tasks is, in the directory that they share.
 const LOGS: &str = "logs";
 
 /// A container ready to be created.
 #[derive(Debug)]
-pub(in crate::driver) struct Bundle {
+pub(crate) struct Bundle {
     /// The state directory, with config.json below it.
     pub dir: PathBuf,
     pub identity: Identity,
 }
 
 /// The cgroup limits of a container.
-pub(in crate::driver) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
+pub(crate) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
     let mut limits = Limits::of(&context.resources);
     if let Some(hard) = plan.bounds.memory {
         // Nomad: the block's memory is then what is kept for the task, not where it ends.
@@ -65,7 +64,7 @@ fn quota(fraction: f64, cores: f64, period: u64) -> Option<(u64, u64)> {
 }
 
 /// Mounts and writes everything. The cgroup exists already.
-pub(in crate::driver) fn prepare(
+pub(crate) fn prepare(
     plan: &ContainerPlan,
     context: &TaskContext,
     cgroup: &Cgroup,

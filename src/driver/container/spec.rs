@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use super::plan::{Confinement, ContainerPlan, Network, Reach, Root, Source, Trait};
 use super::seccomp;
-use crate::driver::cgroup::devices::Kind;
-use crate::driver::cgroup::limits::Version;
-use crate::driver::context::{ImageRoot, TaskContext};
-use crate::driver::users::Identity;
+use crate::cgroup::devices::Kind;
+use crate::cgroup::limits::Version;
+use crate::context::{ImageRoot, TaskContext};
+use crate::users::Identity;
 
 /// Everything the spec is made of. Paths are as the shim sees them.
 #[derive(Debug)]

@@ -13,17 +13,17 @@ use nix::fcntl::OFlag;
 use nix::pty::{OpenptyResult, Winsize, openpty};
 use nix::unistd::pipe2;
 
-use super::records::{Records, Task, Workload};
 use super::relay::{Relay, end_children, relay};
+use super::state_files::{Records, Task, Workload};
 use super::wire::{Head, Tag};
 use super::{run, spawn};
-use crate::driver::cgroup::Cgroup;
-use crate::driver::container::plan::ContainerPlan;
-use crate::driver::container::runtime;
-use crate::driver::error::failed_to;
-use crate::driver::plan::ProcessPlan;
-use crate::driver::process::Process;
-use crate::driver::session::{ExecRequest, TerminalSize};
+use crate::cgroup::Cgroup;
+use crate::container::plan::ContainerPlan;
+use crate::container::runtime;
+use crate::error::failed_to;
+use crate::plan::ProcessPlan;
+use crate::process::Process;
+use crate::session::{ExecRequest, TerminalSize};
 
 /// A started command and our ends of what it reads and writes.
 pub(super) struct Command {

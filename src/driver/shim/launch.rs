@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 
-use super::records::Report;
-use crate::driver::process::{Process, ProcessId};
+use super::state_files::Report;
+use crate::process::{Process, ProcessId};
 
 /// The binary that is run as shim.
 ///
@@ -46,7 +46,7 @@ impl Program {
     }
 
     /// `stead __shim <verb> <dir>` with these descriptors, ready to be run.
-    pub(in crate::driver) fn command(
+    pub(crate) fn command(
         &self,
         verb: &str,
         dir: &Path,
@@ -57,7 +57,7 @@ impl Program {
         let mut options = File::options();
         let last_words =
             options.create(true).append(true).mode(0o600).open(dir.join("shim.log"))?;
-        let mut command = crate::sys::command::command(self.executable());
+        let mut command = stead_sys::command::command(self.executable());
         command.arg0("stead-shim").args(["__shim", verb]).arg(dir).current_dir("/");
         command.stdin(stdin).stdout(stdout).stderr(last_words);
         Ok(command)
@@ -73,7 +73,7 @@ impl Program {
     }
 
     /// Runs a shim and waits for its one line.
-    pub(in crate::driver) async fn report(
+    pub(crate) async fn report(
         &self,
         verb: &'static str,
         dir: &Path,

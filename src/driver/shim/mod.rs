@@ -31,14 +31,14 @@
 
 mod exec;
 pub mod launch;
-pub(super) mod records;
+pub(crate) mod orphans;
 mod relay;
 mod run;
 mod spawn;
-pub(super) mod stray;
-pub(super) mod streams;
+pub(crate) mod state_files;
+pub(crate) mod streams;
 mod supervise;
-pub(super) mod wire;
+pub(crate) mod wire;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

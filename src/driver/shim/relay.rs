@@ -15,8 +15,8 @@ use nix::unistd::Pid;
 
 use super::exec::{Command, set_size};
 use super::wire::{Head, Tag};
-use crate::driver::process::{Ending, Process, ProcessId};
-use crate::driver::session::TerminalSize;
+use crate::process::{Ending, Process, ProcessId};
+use crate::session::TerminalSize;
 
 pub(super) struct Relay {
     agent: UnixStream,

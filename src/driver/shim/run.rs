@@ -6,21 +6,21 @@ use std::path::Path;
 
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{dup2_stdin, dup2_stdout, setsid};
+use stead_sys::clock::unix_nanos;
 
-use super::records::{Records, Report, Running, Task, Workload};
 use super::relay::end_children;
+use super::state_files::{Records, Report, Running, Task, Workload};
 use super::streams::Streams;
 use super::supervise::{Supervised, supervise};
 use super::{spawn, streams, supervise};
-use crate::driver::cgroup::Cgroup;
-use crate::driver::cgroup::limits::Limits;
-use crate::driver::container::plan::{ContainerPlan, Trait};
-use crate::driver::container::runtime::{self, Stdio};
-use crate::driver::container::setup;
-use crate::driver::context::TaskContext;
-use crate::driver::error::failed_to;
-use crate::driver::process::{Process, ProcessId, become_subreaper, boot_id};
-use crate::sys::clock::unix_nanos;
+use crate::cgroup::Cgroup;
+use crate::cgroup::limits::Limits;
+use crate::container::plan::{ContainerPlan, Trait};
+use crate::container::runtime::{self, Stdio};
+use crate::container::setup;
+use crate::context::TaskContext;
+use crate::error::failed_to;
+use crate::process::{Process, ProcessId, become_subreaper, boot_id};
 
 /// `__shim run`: the reason of a failed start goes to the agent, not into the result.
 pub(super) fn run(dir: &Path) -> io::Result<()> {

@@ -9,13 +9,13 @@ use std::process::Stdio;
 
 use nix::sched::{CloneFlags, setns};
 use nix::unistd::{Gid, Uid, chdir, setgid, setgroups, setsid, setuid};
+use stead_model::glob;
 
 use super::streams::Output;
-use crate::driver::cgroup::Cgroup;
-use crate::driver::context::TaskContext;
-use crate::driver::plan::ProcessPlan;
-use crate::driver::users::{self, Identity};
-use crate::model::glob;
+use crate::cgroup::Cgroup;
+use crate::context::TaskContext;
+use crate::plan::ProcessPlan;
+use crate::users::{self, Identity};
 
 /// Where a process's input and output go.
 pub(super) struct Stdio3 {
@@ -129,7 +129,7 @@ pub(super) fn spawn(
         is_terminal: stdio.is_terminal,
     };
     let denied = |name: &str| plan.denied_env.iter().any(|pattern| glob::fits(pattern, name));
-    let mut command = crate::sys::command::command(&program);
+    let mut command = stead_sys::command::command(&program);
     command
         .arg0(&plan.command)
         .args(&plan.args)

@@ -10,7 +10,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
 use nix::unistd::{Gid, Uid, fchown, mkfifo, pipe2};
 
-use crate::driver::context::TaskContext;
+use crate::context::TaskContext;
 use crate::logs::Stream;
 use crate::logs::rotate::{Policy, Writer};
 
@@ -95,7 +95,7 @@ pub(super) fn give_to(output: &Output, uid: u32, gid: u32) -> io::Result<()> {
 
 /// Ends that nobody reads from, for the agent to hold: if shim and task die together, what the task wrote last
 /// is still there for the shim that adopts it.
-pub(in crate::driver) fn hold(state: &Path) -> Vec<OwnedFd> {
+pub(crate) fn hold(state: &Path) -> Vec<OwnedFd> {
     let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let streams = [Stream::Stdout, Stream::Stderr];
     let held = streams.map(|stream| open(&fifo_path(state, stream), flags, Mode::empty()).ok());

@@ -8,13 +8,13 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use stead_sys::clock::{unix_nanos, uptime};
 
-use super::records::{Records, Running};
+use super::state_files::{Records, Running};
 use super::streams::Streams;
-use crate::driver::cgroup::Cgroup;
-use crate::driver::handle::ExitResult;
-use crate::driver::process::{Ending, Process};
-use crate::sys::clock::{unix_nanos, uptime};
+use crate::cgroup::Cgroup;
+use crate::handle::ExitResult;
+use crate::process::{Ending, Process};
 
 /// A task that runs, and all that is needed until it does not.
 pub(super) struct Supervised {

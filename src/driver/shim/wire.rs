@@ -5,7 +5,7 @@ use std::io;
 /// What a frame means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(in crate::driver) enum Tag {
+pub(crate) enum Tag {
     /// To the process: the request as JSON; the first frame.
     Request = 1,
     Stdin = 2,
@@ -24,17 +24,17 @@ pub(in crate::driver) enum Tag {
 
 /// What precedes the bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::driver) struct Head {
+pub(crate) struct Head {
     pub tag: Tag,
     pub length: usize,
 }
 
 impl Head {
-    pub(in crate::driver) const SIZE: usize = 5;
+    pub(crate) const SIZE: usize = 5;
     /// Bytes in one frame. Requests may be larger than what is read from a pipe at once.
-    pub(in crate::driver) const MAX: usize = 1 << 20;
+    pub(crate) const MAX: usize = 1 << 20;
 
-    pub(in crate::driver) fn parse(bytes: [u8; Self::SIZE]) -> io::Result<Self> {
+    pub(crate) fn parse(bytes: [u8; Self::SIZE]) -> io::Result<Self> {
         let [tag, length @ ..] = bytes;
         let tag = match tag {
             1 => Tag::Request,
@@ -56,7 +56,7 @@ impl Head {
     }
 
     /// A whole frame. `bytes` beyond [`Self::MAX`] are the caller's mistake and are cut.
-    pub(in crate::driver) fn frame(tag: Tag, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn frame(tag: Tag, bytes: &[u8]) -> Vec<u8> {
         let bytes = &bytes[..bytes.len().min(Self::MAX)];
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let mut frame = Vec::with_capacity(Self::SIZE + bytes.len());

@@ -11,7 +11,7 @@ use std::io::{self, BufReader, Cursor, Read};
 
 use super::digest::{Digest, Hashing};
 use super::unpack::{EntryError, UnpackLimit, Unpacker};
-use crate::sys::tar::{Entries, TarError};
+use crate::tar::{Entries, TarError};
 
 const BUFFER: usize = 256 << 10;
 
@@ -20,19 +20,19 @@ const RATIO_FREE: u64 = 1 << 30;
 
 /// What a layer must turn out to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Expected {
+pub(crate) struct Expected {
     /// Digest and length of the blob, where the source states them.
-    pub(super) blob: Option<(Digest, u64)>,
+    pub(crate) blob: Option<(Digest, u64)>,
     /// Digest of the uncompressed archive, from the image's configuration.
-    pub(super) diff_id: Digest,
+    pub(crate) diff_id: Digest,
 }
 
 /// What a layer turned out to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Unpacked {
+pub(crate) struct Unpacked {
     /// Uncompressed bytes.
-    pub(super) size: u64,
-    pub(super) entries: u64,
+    pub(crate) size: u64,
+    pub(crate) entries: u64,
 }
 
 /// Why a layer was not unpacked.
@@ -167,7 +167,7 @@ impl<R: Read> Read for Inflated<R> {
 
 /// Unpacks `blob` below `root`, whose file system also holds the empty directory `discard`. On an error what was
 /// written so far is there: the caller removes it. Blocking.
-pub(super) fn unpack<R: Read>(
+pub(crate) fn unpack<R: Read>(
     blob: R,
     expected: &Expected,
     root: File,

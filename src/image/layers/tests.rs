@@ -7,11 +7,11 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _}
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
+use stead_sys::error::chain;
 use tar::{EntryType, Header};
 use xattr::FileExt as _;
 
 use super::*;
-use crate::sys::report::chain;
 
 /// An archive in the making, able to say what `tar::Builder` refuses to.
 #[derive(Default)]

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::super::credentials::CredentialsError;
-use super::super::digest::Digest;
+use crate::credentials::CredentialsError;
+use crate::digest::Digest;
 
 /// Why a registry did not give what was asked for.
 #[derive(Debug, thiserror::Error)]
@@ -71,12 +71,12 @@ pub enum RegistryError {
 pub struct Told(String);
 
 impl Told {
-    pub(in crate::image) fn mismatch(wanted: &Digest, found: &Digest) -> Self {
+    pub(crate) fn mismatch(wanted: &Digest, found: &Digest) -> Self {
         Self(format!("asked for `{wanted}`, got `{found}`"))
     }
 
     pub(super) fn new(error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::of(&crate::sys::report::chain(error))
+        Self::of(&stead_sys::error::chain(error))
     }
 
     pub(super) fn of(text: &str) -> Self {

@@ -8,26 +8,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::{Access, Passes};
+use error::blame;
 use reqwest::redirect::Policy;
 use reqwest::{Client, StatusCode};
+use stead_sys::http_client::{Trusted, Way, WayError};
 use tokio::sync::{OnceCell, mpsc};
 
 use super::credentials::{self, Auth};
 use super::digest::Digest;
 use super::manifest::{ACCEPTED, Descriptor};
 use super::reference::Name;
-use crate::sys::web::{Trusted, Way, WayError};
-use access::{Access, Passes};
-use error::blame;
 
-mod access;
+mod auth;
+mod blob_stream;
 mod challenge;
 mod error;
-mod received;
 
+pub(crate) use blob_stream::{Chunk, Received};
 pub use error::RegistryError;
-pub(super) use error::Told;
-pub(super) use received::{Chunk, Received};
+pub(crate) use error::Told;
 
 const MANIFEST_TIMEOUT: Duration = Duration::from_mins(1);
 /// How often a broken download is taken up again where it broke, and how long to wait the first time.
@@ -49,14 +49,14 @@ pub struct RegistryConfig {
 
 /// Every registry, asked by one agent.
 #[derive(Default)]
-pub(super) struct Registries {
+pub(crate) struct Registries {
     config: RegistryConfig,
     client: OnceCell<Client>,
     passes: Arc<Passes>,
 }
 
 /// One image of one registry, with the credentials that open it.
-pub(super) struct Remote {
+pub(crate) struct Remote {
     access: Access,
     passes: Arc<Passes>,
     /// Tag or digest.
@@ -64,12 +64,12 @@ pub(super) struct Remote {
 }
 
 impl Registries {
-    pub(super) fn new(config: RegistryConfig) -> Self {
+    pub(crate) fn new(config: RegistryConfig) -> Self {
         Self { config, client: OnceCell::new(), passes: Arc::default() }
     }
 
     /// Prepares to ask for an image. Nothing is sent yet.
-    pub(super) async fn remote(&self, name: &Name, auth: &Auth) -> Result<Remote, RegistryError> {
+    pub(crate) async fn remote(&self, name: &Name, auth: &Auth) -> Result<Remote, RegistryError> {
         let auth = match auth {
             Auth::Configured => self.configured(name.registry())?,
             auth => auth.clone(),
@@ -114,7 +114,7 @@ impl std::fmt::Debug for Registries {
 
 impl Remote {
     /// The bytes of the manifest the name leads to, or of the one with `digest`.
-    pub(super) async fn manifest(&self, digest: Option<&Digest>) -> Result<Vec<u8>, RegistryError> {
+    pub(crate) async fn manifest(&self, digest: Option<&Digest>) -> Result<Vec<u8>, RegistryError> {
         let wanted = digest.map_or_else(|| self.wanted.clone(), Digest::to_string);
         let (path, accept) = (format!("manifests/{wanted}"), ACCEPTED.join(", "));
         let asked = async {
@@ -130,7 +130,7 @@ impl Remote {
     }
 
     /// A small blob as a whole, verified.
-    pub(super) async fn blob(
+    pub(crate) async fn blob(
         &self,
         blob: &Descriptor,
         most: u64,
@@ -165,7 +165,7 @@ impl Remote {
 
     /// Sends the blob's bytes and then its end, taking a broken download up again. Ends early, and well, when nobody
     /// receives any more. The receiver verifies the digest.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         blob: &Descriptor,
         sender: &mpsc::Sender<Chunk>,

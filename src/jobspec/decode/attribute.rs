@@ -1,14 +1,14 @@
 //! ◆ Values of attributes: computed, converted to the kind that the table demands, and written as JSON.
 
 use serde_json::Value as Out;
+use stead_model::duration;
 
 use super::Decoder;
-use crate::api::duration;
-use crate::jobspec::eval::Scope;
-use crate::jobspec::schema::{Field, Kind, Object, Range};
-use crate::jobspec::syntax::{Body, Expression, Node};
-use crate::jobspec::value::convert::convert;
-use crate::jobspec::value::{Number, Type, Value};
+use crate::eval::Scope;
+use crate::schema::{Field, Kind, Object, Range};
+use crate::syntax::{Body, Expression, Node};
+use crate::value::convert::convert;
+use crate::value::{Number, Type, Value};
 
 const UNSUITABLE: &str = "Unsuitable value type";
 

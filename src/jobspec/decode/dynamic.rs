@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::{Decoder, Instance};
-use crate::jobspec::eval::Scope;
-use crate::jobspec::schema::Table;
-use crate::jobspec::source::Span;
-use crate::jobspec::syntax::{Attribute, Block, Body, Expression, Name, Node};
-use crate::jobspec::value::convert::convert;
-use crate::jobspec::value::{Type, Value};
+use crate::eval::Scope;
+use crate::schema::Table;
+use crate::source::Span;
+use crate::syntax::{Attribute, Block, Body, Expression, Name, Node};
+use crate::value::convert::convert;
+use crate::value::{Type, Value};
 
 /// What is done with each generated block.
 type Each<'a> = dyn FnMut(&mut Decoder<'_, '_>, &Instance<'_>, &Scope<'_>) + 'a;

@@ -1,9 +1,9 @@
 //! ◆ Bodies to JSON objects, as the tables say: known names, right kinds, required and repeated things, `dynamic`.
 
-pub(super) mod attribute;
-pub(super) mod compose;
+pub(crate) mod attribute;
+pub(crate) mod compose_hints;
 mod dynamic;
-mod free;
+mod schemaless;
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ const MAX_BLOCKS: usize = 10_000;
 
 /// Reads bodies by tables. Everything wrong ends up in the evaluator's complaints.
 #[derive(Debug)]
-pub(super) struct Decoder<'e, 'h> {
+pub(crate) struct Decoder<'e, 'h> {
     /// Computes attributes.
     pub evaluator: &'e mut Evaluator<'h>,
     /// The texts of this run, for naming places in complaints.
@@ -49,12 +49,12 @@ struct Target<'b> {
 
 impl<'e, 'h> Decoder<'e, 'h> {
     /// With nothing read yet.
-    pub(super) fn new(evaluator: &'e mut Evaluator<'h>, texts: &'e Texts) -> Self {
+    pub(crate) fn new(evaluator: &'e mut Evaluator<'h>, texts: &'e Texts) -> Self {
         Self { evaluator, texts, blocks: 0 }
     }
 
     /// The object that a body describes. It is complete even if something was complained about.
-    pub(super) fn body(
+    pub(crate) fn body(
         &mut self,
         table: &'static Table,
         body: &Body,
@@ -103,7 +103,7 @@ impl<'e, 'h> Decoder<'e, 'h> {
             return String::new();
         }
         let slip = did_you_mean(name, known);
-        if slip.is_empty() { compose::instead(name) } else { slip }
+        if slip.is_empty() { compose_hints::instead(name) } else { slip }
     }
 
     fn require(&mut self, table: &Table, body: &Body) {
@@ -368,7 +368,7 @@ fn named(place: &mut Out) -> Option<&mut Object> {
 }
 
 /// An object in which nothing is given.
-pub(super) fn defaults(table: &Table) -> Object {
+pub(crate) fn defaults(table: &Table) -> Object {
     let mut object = Object::new();
     for field in table.fields {
         let value = match field.kind {

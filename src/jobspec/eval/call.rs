@@ -1,14 +1,14 @@
 //! ◆ Function calls: arguments checked and converted, and the three functions that look at expressions instead of values.
 
-use super::access::did_you_mean;
+use super::traversal::did_you_mean;
 use super::{Evaluator, Failed, Names, Scope};
-use crate::jobspec::error::Complaint;
-use crate::jobspec::function::{self, Call, Function, Problem};
-use crate::jobspec::source::Span;
-use crate::jobspec::syntax::{Expression, Name};
-use crate::jobspec::type_expression::read_type;
-use crate::jobspec::value::Value;
-use crate::jobspec::value::convert::convert;
+use crate::error::Complaint;
+use crate::function::{self, Call, Function, Problem};
+use crate::source::Span;
+use crate::syntax::{Expression, Name};
+use crate::type_expression::read_type;
+use crate::value::Value;
+use crate::value::convert::convert;
 
 const CALL_ERROR: &str = "Error in function call";
 /// Functions that get their arguments as expressions.

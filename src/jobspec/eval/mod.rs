@@ -5,35 +5,36 @@
 //!
 //! Every step costs fuel, so that no file can keep the process busy: nested `for` expressions over ranges multiply.
 
-mod access;
 mod call;
-mod for_each;
+mod for_expr;
 mod operation;
-pub(super) mod scope;
+pub(crate) mod scope;
 mod template;
+mod traversal;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+
+pub(crate) use scope::Scope;
+pub(crate) use traversal::did_you_mean;
 
 use super::error::Complaints;
 use super::host::Host;
 use super::source::Span;
 use super::syntax::{Expression, Node, ObjectKey};
 use super::value::convert::convert;
-use super::value::kind::unify;
+use super::value::types::unify;
 use super::value::{TooLarge, Type, Value};
-pub(super) use access::did_you_mean;
-pub(super) use scope::Scope;
 
 /// Steps that one job file may take.
 const FUEL: usize = 3_000_000;
 
 /// An expression has no value; the complaints say why.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Failed;
+pub(crate) struct Failed;
 
 /// What is needed to compute expressions, and what has been found wrong.
-pub(super) struct Evaluator<'h> {
+pub(crate) struct Evaluator<'h> {
     /// Files, random numbers.
     pub host: &'h dyn Host,
     /// Everything found wrong so far.
@@ -52,7 +53,7 @@ impl std::fmt::Debug for Evaluator<'_> {
 
 /// What becomes of undeclared names and of calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Names {
+pub(crate) enum Names {
     /// Undeclared names stay as text, functions may be called: a job.
     Open,
     /// Neither names nor functions: the value of a variable.
@@ -61,12 +62,12 @@ pub(super) enum Names {
 
 impl<'h> Evaluator<'h> {
     /// With a full tank.
-    pub(super) fn new(host: &'h dyn Host, complaints: Complaints) -> Self {
+    pub(crate) fn new(host: &'h dyn Host, complaints: Complaints) -> Self {
         Self { host, complaints, fuel: FUEL, out_of_fuel: false, names: Names::Open }
     }
 
     /// The value of an expression with other rules for names.
-    pub(super) fn evaluate_with(
+    pub(crate) fn evaluate_with(
         &mut self,
         names: Names,
         expression: &Expression,
@@ -79,7 +80,7 @@ impl<'h> Evaluator<'h> {
     }
 
     /// The value of an expression.
-    pub(super) fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
         expression: &Expression,
         scope: &Scope<'_>,
@@ -122,7 +123,7 @@ impl<'h> Evaluator<'h> {
     }
 
     /// Complains; the expression has no value.
-    pub(super) fn fail<T>(
+    pub(crate) fn fail<T>(
         &mut self,
         span: Span,
         summary: &str,
@@ -133,7 +134,7 @@ impl<'h> Evaluator<'h> {
     }
 
     /// Pays for work; fails when the tank is empty.
-    pub(super) fn spend(&mut self, steps: usize, span: Span) -> Result<(), Failed> {
+    pub(crate) fn spend(&mut self, steps: usize, span: Span) -> Result<(), Failed> {
         if let Some(rest) = self.fuel.checked_sub(steps) {
             self.fuel = rest;
             Ok(())
@@ -150,7 +151,7 @@ impl<'h> Evaluator<'h> {
     }
 
     /// Turns a refusal to build a huge value into a complaint.
-    pub(super) fn sized(
+    pub(crate) fn sized(
         &mut self,
         value: Result<Value, TooLarge>,
         span: Span,

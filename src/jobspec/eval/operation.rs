@@ -1,10 +1,10 @@
 //! ◆ Operators.
 
 use super::{Evaluator, Failed, Scope};
-use crate::jobspec::source::Span;
-use crate::jobspec::syntax::{Expression, Operator};
-use crate::jobspec::value::convert::convert;
-use crate::jobspec::value::{Number, Type, Value};
+use crate::source::Span;
+use crate::syntax::{Expression, Operator};
+use crate::value::convert::convert;
+use crate::value::{Number, Type, Value};
 
 impl Evaluator<'_> {
     pub(super) fn negate(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::jobspec::value::Value;
+use crate::value::Value;
 
 /// Names visible in an expression. An inner scope hides names of the outer ones.
 #[derive(Debug, Clone, Default)]

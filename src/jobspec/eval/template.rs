@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use super::{Evaluator, Failed, Scope};
-use crate::jobspec::source::Span;
-use crate::jobspec::syntax::{Expression, Name, Node, Part};
-use crate::jobspec::value::convert::convert;
-use crate::jobspec::value::{Type, Value};
+use crate::source::Span;
+use crate::syntax::{Expression, Name, Node, Part};
+use crate::value::convert::convert;
+use crate::value::{Type, Value};
 
 /// Longest text that a template may make.
 const MAX_BYTES: usize = 4 << 20;

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use super::{
     Call, Function, Outcome, Problem, any, fixed, list, nullable, number, open, text, texts,
 };
-use crate::jobspec::value::convert::convert;
-use crate::jobspec::value::kind::unify;
-use crate::jobspec::value::{Number, Type, Value, order};
+use crate::value::convert::convert;
+use crate::value::types::unify;
+use crate::value::{Number, Type, Value, order};
 
 /// Most numbers that `range` makes.
 const MAX_RANGE: usize = 1024;

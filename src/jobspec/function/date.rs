@@ -2,9 +2,9 @@
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
+use stead_model::duration;
 
 use super::{Call, Function, Outcome, Problem, fixed, made, text};
-use crate::api::duration;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("formatdate", &[text("format"), text("time")], format_date),

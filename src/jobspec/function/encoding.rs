@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Call, Function, Outcome, Problem, fixed, json, made, nullable, text, yaml};
-use crate::jobspec::value::{Type, Value};
+use crate::value::{Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("base64decode", &[text("str")], base64_decode),

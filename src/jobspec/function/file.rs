@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Call, Function, Outcome, Problem, check_length, fixed, made, text};
-use crate::jobspec::host::{Entry, ReadError};
-use crate::jobspec::value::{Type, Value};
+use crate::host::{Entry, ReadError};
+use crate::value::{Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("abspath", &[text("path")], |call| {

@@ -3,9 +3,9 @@
 use unicode_segmentation::UnicodeSegmentation as _;
 
 use super::{Call, Function, MAX_TEXT, Outcome, Problem, json, nullable, open, text};
-use crate::jobspec::value::convert::convert;
-use crate::jobspec::value::decimal::{cut, place_point, rounds_up};
-use crate::jobspec::value::{Number, Type, Value};
+use crate::value::convert::convert;
+use crate::value::decimal::{cut, place_point, rounds_up};
+use crate::value::{Number, Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     open("format", &[text("format")], nullable("args"), |call| {

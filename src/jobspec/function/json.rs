@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{Problem, check_length};
-use crate::jobspec::json::{self, Json, JsonNode};
-use crate::jobspec::value::Value;
+use crate::json::{self, Json, JsonNode};
+use crate::value::Value;
 
 /// JSON text as Go writes it: `<`, `>` and `&` escaped, keys in order.
 pub(crate) fn encode(value: &Value) -> Result<String, Problem> {

@@ -9,7 +9,7 @@ mod date;
 mod encoding;
 mod file;
 mod format;
-pub(super) mod json;
+pub(crate) mod json;
 mod network;
 mod number;
 mod set;
@@ -27,7 +27,7 @@ const MAX_TEXT: usize = 4 << 20;
 
 /// Why a call has no result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Problem {
+pub(crate) enum Problem {
     /// The argument with this index is wrong.
     Argument(usize, String),
     /// The call as a whole failed.
@@ -49,7 +49,7 @@ impl From<TooLarge> for Problem {
 type Outcome = Result<Value, Problem>;
 
 /// A call on its way: arguments as the table demands them.
-pub(super) struct Call<'a> {
+pub(crate) struct Call<'a> {
     /// The arguments.
     pub arguments: &'a [Value],
     /// Files, randomness, paths.
@@ -93,7 +93,7 @@ impl Call<'_> {
 
 /// What a parameter accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Accepts {
+pub(crate) enum Accepts {
     /// Any value; null only where the parameter says so.
     Any,
     /// Text, or what can become text.
@@ -110,7 +110,7 @@ pub(super) enum Accepts {
 
 /// A parameter of a function.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Parameter {
+pub(crate) struct Parameter {
     /// Its name in errors.
     pub name: &'static str,
     accepts: Accepts,
@@ -151,7 +151,7 @@ const fn set_of(name: &'static str) -> Parameter {
 
 /// A function: its name, what it takes, what it does.
 #[derive(Debug)]
-pub(super) struct Function {
+pub(crate) struct Function {
     /// What it is called by.
     pub name: &'static str,
     /// Arguments that every call needs.
@@ -189,12 +189,12 @@ impl Function {
     }
 
     /// The parameter that an argument belongs to.
-    pub(super) fn parameter(&self, index: usize) -> Option<&Parameter> {
+    pub(crate) fn parameter(&self, index: usize) -> Option<&Parameter> {
         self.parameters.get(index).or(self.rest.as_ref())
     }
 
     /// An argument as the parameter demands it, or why it cannot be that.
-    pub(super) fn prepare(&self, index: usize, value: &Value) -> Result<Value, String> {
+    pub(crate) fn prepare(&self, index: usize, value: &Value) -> Result<Value, String> {
         let Some(parameter) = self.parameter(index) else { return Ok(value.clone()) };
         if value.is_null() {
             return if parameter.null {
@@ -230,12 +230,12 @@ const SUBJECTS: &[&[Function]] = &[
 ];
 
 /// The function with this name.
-pub(super) fn find(name: &str) -> Option<&'static Function> {
+pub(crate) fn find(name: &str) -> Option<&'static Function> {
     SUBJECTS.iter().flat_map(|subject| subject.iter()).find(|function| function.name == name)
 }
 
 /// All names.
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     SUBJECTS.iter().flat_map(|subject| subject.iter()).map(|function| function.name)
 }
 

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{Call, Function, Outcome, Problem, fixed, made, number, open, text};
-use crate::jobspec::value::{Type, Value};
+use crate::value::{Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("cidrhost", &[text("prefix"), number("hostnum")], host),

@@ -1,7 +1,7 @@
 //! ◆ Functions of numbers.
 
 use super::{Call, Function, Outcome, Problem, any, fixed, number, open};
-use crate::jobspec::value::{Number, Value};
+use crate::value::{Number, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("abs", &[number("num")], |call| Ok(Value::Number(call.number(0).abs()))),

@@ -1,9 +1,9 @@
 //! ◆ Functions of sets.
 
 use super::{Call, Function, Outcome, Problem, any, open, set_of};
-use crate::jobspec::value::convert::convert;
-use crate::jobspec::value::kind::unify;
-use crate::jobspec::value::{Type, Value, order};
+use crate::value::convert::convert;
+use crate::value::types::unify;
+use crate::value::{Type, Value, order};
 
 /// Most combinations that `setproduct` makes.
 const MAX_PRODUCT: usize = 20_000;

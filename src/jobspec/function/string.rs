@@ -7,7 +7,7 @@ use super::{
     Call, Function, MAX_TEXT, Outcome, Problem, check_length, fixed, made, number, open, text,
     texts,
 };
-use crate::jobspec::value::{Type, Value};
+use crate::value::{Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed("chomp", &[text("str")], |call| {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use super::{Problem, check_length, json};
-use crate::jobspec::value::{Number, Value};
+use crate::value::{Number, Value};
 
 /// Deepest nesting.
 const MAX_DEPTH: usize = 60;

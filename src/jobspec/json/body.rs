@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::{Json, JsonNode, Member};
-use crate::jobspec::error::Complaints;
-use crate::jobspec::schema::{JOB, Table};
-use crate::jobspec::source::{FileId, Span};
-use crate::jobspec::syntax::{
-    self, Attribute, Block, Body, Expression, Input, Name, Node, ObjectKey,
-};
-use crate::jobspec::value::Value;
+use crate::error::Complaints;
+use crate::schema::{JOB, Table};
+use crate::source::{FileId, Span};
+use crate::syntax::{self, Attribute, Block, Body, Expression, Input, Name, Node, ObjectKey};
+use crate::value::Value;
 
 /// How strings are to be understood.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

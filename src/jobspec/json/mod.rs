@@ -1,6 +1,6 @@
 //! ◆ JSON text to a tree that knows its places: for job and variable files written in JSON, and for `jsondecode`.
 
-pub(super) mod body;
+pub(crate) mod body;
 
 use super::value::Number;
 
@@ -9,7 +9,7 @@ const MAX_DEPTH: usize = 90;
 
 /// A JSON value and where it stands, in bytes of its text.
 #[derive(Debug, Clone)]
-pub(super) struct Json {
+pub(crate) struct Json {
     /// What it is.
     pub node: JsonNode,
     /// First byte.
@@ -20,7 +20,7 @@ pub(super) struct Json {
 
 /// What a JSON value is.
 #[derive(Debug, Clone)]
-pub(super) enum JsonNode {
+pub(crate) enum JsonNode {
     /// `null`
     Null,
     /// `true` or `false`
@@ -37,7 +37,7 @@ pub(super) enum JsonNode {
 
 /// `"name": value`
 #[derive(Debug, Clone)]
-pub(super) struct Member {
+pub(crate) struct Member {
     /// The name, escapes read.
     pub name: String,
     /// First byte of the name's quotes.
@@ -50,7 +50,7 @@ pub(super) struct Member {
 
 /// Why a text is no JSON, and where.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct JsonError {
+pub(crate) struct JsonError {
     /// First byte of what is wrong.
     pub start: usize,
     /// One past its last byte.
@@ -63,13 +63,13 @@ pub(super) struct JsonError {
 
 impl JsonError {
     /// Both texts in one line.
-    pub(super) fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         format!("{}: {}", self.title, self.detail.trim_end_matches('.'))
     }
 }
 
 /// Reads one JSON value with nothing but spaces around it.
-pub(super) fn parse(text: &str) -> Result<Json, JsonError> {
+pub(crate) fn parse(text: &str) -> Result<Json, JsonError> {
     let mut reader = Reader { text, at: 0, depth: 0 };
     let json = reader.value()?;
     reader.spaces();

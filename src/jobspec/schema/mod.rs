@@ -11,14 +11,13 @@ mod resources;
 mod service;
 mod task;
 
-pub(super) use group::GROUP;
-pub(super) use job::JOB;
-
-pub(super) use policy::SCALING;
+pub(crate) use group::GROUP;
+pub(crate) use job::JOB;
+pub(crate) use policy::SCALING;
 
 /// The content of a block.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(crate) struct Table {
     /// Attributes and blocks, in the order of the API.
     pub fields: &'static [Field],
     /// Puts the finishing touches to what was read.
@@ -26,11 +25,11 @@ pub(super) struct Table {
 }
 
 /// A block as JSON.
-pub(super) type Object = serde_json::Map<String, serde_json::Value>;
+pub(crate) type Object = serde_json::Map<String, serde_json::Value>;
 
 /// An attribute or a nested block.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Field {
+pub(crate) struct Field {
     /// Its name in HCL; empty for what only the API knows.
     pub name: &'static str,
     /// Its name in JSON. One that starts with `@` never leaves this room.
@@ -43,7 +42,7 @@ pub(super) struct Field {
 
 /// What a field holds and how it looks when nothing is given.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// The label with this index.
     Label(usize),
     /// Text, empty by default; null is refused.
@@ -100,7 +99,7 @@ pub(super) enum Kind {
 
 /// Smallest and largest whole number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Range(pub i128, pub i128);
+pub(crate) struct Range(pub i128, pub i128);
 
 const INT: Range = Range(i64::MIN as i128, i64::MAX as i128);
 const INT8: Range = Range(-128, 127);
@@ -128,19 +127,19 @@ const fn table(fields: &'static [Field]) -> Table {
 
 impl Table {
     /// The field with this name in HCL.
-    pub(super) fn find(&self, name: &str) -> Option<&Field> {
+    pub(crate) fn find(&self, name: &str) -> Option<&Field> {
         self.fields.iter().find(|field| !field.name.is_empty() && field.name == name)
     }
 
     /// How many labels its block has.
-    pub(super) fn labels(&self) -> usize {
+    pub(crate) fn labels(&self) -> usize {
         self.fields.iter().filter(|field| matches!(field.kind, Kind::Label(_))).count()
     }
 }
 
 impl Kind {
     /// Whether it is written `name { … }`.
-    pub(super) fn is_block(self) -> bool {
+    pub(crate) fn is_block(self) -> bool {
         match self {
             Self::TextBlock
             | Self::TextBlockOrMap
@@ -172,13 +171,13 @@ impl Kind {
     }
 
     /// Whether it is written `name = …`.
-    pub(super) fn is_attribute(self) -> bool {
+    pub(crate) fn is_attribute(self) -> bool {
         !matches!(self, Self::Label(_))
             && (!self.is_block() || matches!(self, Self::TextBlockOrMap))
     }
 
     /// How many labels the block has.
-    pub(super) fn labels(self) -> usize {
+    pub(crate) fn labels(self) -> usize {
         match self {
             Self::TaskScaling => 1,
             _ => self.table().map_or(0, Table::labels),
@@ -186,7 +185,7 @@ impl Kind {
     }
 
     /// The table of a nested block.
-    pub(super) fn table(self) -> Option<&'static Table> {
+    pub(crate) fn table(self) -> Option<&'static Table> {
         match self {
             Self::One(table) | Self::Rare(table) | Self::Many(table) | Self::Named(table) => {
                 Some(table)

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use crate::jobspec::source::Span;
-use crate::jobspec::value::Value;
+use crate::source::Span;
+use crate::value::Value;
 
 /// A name with its place.
 #[derive(Debug, Clone)]

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use super::ast::{Expression, For, Name, Node, ObjectKey, Operator, Step};
 use super::parser::{Parser, Read};
 use super::token::{Kind, Token};
-use crate::jobspec::source::Span;
-use crate::jobspec::value::{Number, Value};
+use crate::source::Span;
+use crate::value::{Number, Value};
 
 /// Highest tree, so that walking and dropping it never exhausts the stack.
 const MAX_HEIGHT: u16 = 250;

@@ -1,8 +1,8 @@
 //! ◆ Escapes in quoted strings and heredocs.
 
 use super::scan::Input;
-use crate::jobspec::error::Complaints;
-use crate::jobspec::source::Span;
+use crate::error::Complaints;
+use crate::source::Span;
 
 /// The text of a token in quotes: backslash escapes read, `$${` and `%%{` undoubled.
 pub(super) fn quoted(input: Input<'_>, span: Span, complaints: &mut Complaints) -> String {

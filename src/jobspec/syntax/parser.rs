@@ -8,8 +8,8 @@ use super::ast::{Attribute, Block, Body, Name};
 use super::literal;
 use super::scan::Input;
 use super::token::{Kind, Token};
-use crate::jobspec::error::Complaints;
-use crate::jobspec::source::Span;
+use crate::error::Complaints;
+use crate::source::Span;
 
 /// Deepest nesting of blocks and of expressions in the text.
 pub(super) const MAX_DEPTH: usize = 64;

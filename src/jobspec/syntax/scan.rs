@@ -8,8 +8,8 @@
 use std::rc::Rc;
 
 use super::token::{Kind, Token};
-use crate::jobspec::error::Complaints;
-use crate::jobspec::source::{FileId, Span};
+use crate::error::Complaints;
+use crate::source::{FileId, Span};
 
 /// Deepest nesting of strings in templates in strings.
 const MAX_DEPTH: usize = 64;

@@ -9,8 +9,8 @@ use super::ast::{Expression, Name, Node, Part};
 use super::literal;
 use super::parser::{Parser, Read};
 use super::token::{Kind, Token};
-use crate::jobspec::source::Span;
-use crate::jobspec::value::Value;
+use crate::source::Span;
+use crate::value::Value;
 
 /// A template before its directives are put together.
 enum Piece {

@@ -1,6 +1,6 @@
 //! ◆ Words of the language.
 
-use crate::jobspec::source::Span;
+use crate::source::Span;
 
 /// What a token is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::kind::unify;
+use super::types::unify;
 use super::{Number, Type, Value};
 
 /// Why a value cannot become another type. The text fits behind a colon.

@@ -3,17 +3,17 @@
 //! Sequences and maps are shared and immutable, so cloning is cheap. Each carries how many values lie in it and how
 //! deep, and refuses to be built beyond a bound: `[x, x]` of `[y, y]` of … doubles with every line of a hostile file.
 
-pub(super) mod convert;
-pub(super) mod decimal;
-pub(super) mod kind;
-pub(super) mod number;
+pub(crate) mod convert;
+pub(crate) mod decimal;
+pub(crate) mod number;
+pub(crate) mod types;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-pub(super) use kind::Type;
-pub(super) use number::Number;
+pub(crate) use number::Number;
+pub(crate) use types::Type;
 
 /// Most values inside one value.
 const MAX_NODES: usize = 300_000;
@@ -27,7 +27,7 @@ const MAX_DEPTH: usize = 100;
 #[error(
     "the value is too large: more than {MAX_NODES} elements, {MAX_BYTES} bytes or {MAX_DEPTH} levels"
 )]
-pub(super) struct TooLarge;
+pub(crate) struct TooLarge;
 
 /// How much lies in a value.
 #[derive(Debug, Clone, Copy, Default)]
@@ -57,21 +57,21 @@ impl Size {
 
 /// Elements of a list, set or tuple.
 #[derive(Debug)]
-pub(super) struct Sequence {
+pub(crate) struct Sequence {
     items: Vec<Value>,
     size: Size,
 }
 
 /// Entries of a map or object, in the order of their names.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(crate) struct Table {
     entries: BTreeMap<Rc<str>, Value>,
     size: Size,
 }
 
 /// A value of an expression.
 #[derive(Debug, Clone)]
-pub(super) enum Value {
+pub(crate) enum Value {
     /// Nothing, of a type.
     Null(Type),
     /// Text.
@@ -94,47 +94,47 @@ pub(super) enum Value {
 
 impl Value {
     /// An untyped null.
-    pub(super) const NULL: Self = Self::Null(Type::Any);
+    pub(crate) const NULL: Self = Self::Null(Type::Any);
 
     /// Text.
-    pub(super) fn string(text: impl Into<Rc<str>>) -> Self {
+    pub(crate) fn string(text: impl Into<Rc<str>>) -> Self {
         Self::String(text.into())
     }
 
     /// A number from a count or an index.
-    pub(super) fn count(value: usize) -> Self {
+    pub(crate) fn count(value: usize) -> Self {
         Self::Number(Number::from(value))
     }
 
     /// A tuple.
-    pub(super) fn tuple(items: Vec<Self>) -> Result<Self, TooLarge> {
+    pub(crate) fn tuple(items: Vec<Self>) -> Result<Self, TooLarge> {
         Ok(Self::Tuple(sequence(items)?))
     }
 
     /// A list; the elements have the type already.
-    pub(super) fn list(of: Type, items: Vec<Self>) -> Result<Self, TooLarge> {
+    pub(crate) fn list(of: Type, items: Vec<Self>) -> Result<Self, TooLarge> {
         Ok(Self::List(Rc::new(of), sequence(items)?))
     }
 
     /// A set; the elements have the type already and are sorted and freed of repetitions here.
-    pub(super) fn set(of: Type, mut items: Vec<Self>) -> Result<Self, TooLarge> {
+    pub(crate) fn set(of: Type, mut items: Vec<Self>) -> Result<Self, TooLarge> {
         items.sort_by(order);
         items.dedup_by(|a, b| a.equals(b));
         Ok(Self::Set(Rc::new(of), sequence(items)?))
     }
 
     /// A map; the values have the type already.
-    pub(super) fn map(of: Type, entries: BTreeMap<Rc<str>, Self>) -> Result<Self, TooLarge> {
+    pub(crate) fn map(of: Type, entries: BTreeMap<Rc<str>, Self>) -> Result<Self, TooLarge> {
         Ok(Self::Map(Rc::new(of), table(entries)?))
     }
 
     /// An object.
-    pub(super) fn object(entries: BTreeMap<Rc<str>, Self>) -> Result<Self, TooLarge> {
+    pub(crate) fn object(entries: BTreeMap<Rc<str>, Self>) -> Result<Self, TooLarge> {
         Ok(Self::Object(table(entries)?))
     }
 
     /// Its type.
-    pub(super) fn kind(&self) -> Type {
+    pub(crate) fn kind(&self) -> Type {
         match self {
             Self::Null(kind) => kind.clone(),
             Self::String(_) => Type::String,
@@ -153,7 +153,7 @@ impl Value {
     }
 
     /// What errors call its type.
-    pub(super) fn kind_name(&self) -> String {
+    pub(crate) fn kind_name(&self) -> String {
         match self {
             Self::Tuple(_) => "tuple".to_owned(),
             Self::Object(_) => "object".to_owned(),
@@ -168,12 +168,12 @@ impl Value {
     }
 
     /// Null of any type.
-    pub(super) fn is_null(&self) -> bool {
+    pub(crate) fn is_null(&self) -> bool {
         matches!(self, Self::Null(_))
     }
 
     /// The text of a string.
-    pub(super) fn as_str(&self) -> Option<&str> {
+    pub(crate) fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),
             _ => None,
@@ -181,7 +181,7 @@ impl Value {
     }
 
     /// The number of a number.
-    pub(super) fn as_number(&self) -> Option<&Number> {
+    pub(crate) fn as_number(&self) -> Option<&Number> {
         match self {
             Self::Number(number) => Some(number),
             _ => None,
@@ -189,7 +189,7 @@ impl Value {
     }
 
     /// The truth of a bool.
-    pub(super) fn as_bool(&self) -> Option<bool> {
+    pub(crate) fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(value) => Some(*value),
             _ => None,
@@ -197,7 +197,7 @@ impl Value {
     }
 
     /// The elements of a list, set or tuple.
-    pub(super) fn items(&self) -> Option<&[Self]> {
+    pub(crate) fn items(&self) -> Option<&[Self]> {
         match self {
             Self::List(_, items) | Self::Set(_, items) | Self::Tuple(items) => Some(&items.items),
             _ => None,
@@ -205,7 +205,7 @@ impl Value {
     }
 
     /// The entries of a map or object.
-    pub(super) fn entries(&self) -> Option<&BTreeMap<Rc<str>, Self>> {
+    pub(crate) fn entries(&self) -> Option<&BTreeMap<Rc<str>, Self>> {
         match self {
             Self::Map(_, table) | Self::Object(table) => Some(&table.entries),
             _ => None,
@@ -214,7 +214,7 @@ impl Value {
 
     /// Keys and values to walk: positions for lists and tuples, names for maps and objects, the elements themselves
     /// for sets. `None` for what cannot be walked.
-    pub(super) fn pairs(&self) -> Option<Vec<(Self, Self)>> {
+    pub(crate) fn pairs(&self) -> Option<Vec<(Self, Self)>> {
         match self {
             Self::List(_, items) | Self::Tuple(items) => Some(
                 items.items.iter().enumerate().map(|(i, v)| (Self::count(i), v.clone())).collect(),
@@ -234,7 +234,7 @@ impl Value {
     }
 
     /// How many values lie in it, itself included: what a walk over it costs.
-    pub(super) fn nodes(&self) -> usize {
+    pub(crate) fn nodes(&self) -> usize {
         let size = self.size();
         size.nodes + size.bytes / 64
     }
@@ -250,7 +250,7 @@ impl Value {
     }
 
     /// Equal in type and content; nulls are equal to each other and to nothing else.
-    pub(super) fn equals(&self, other: &Self) -> bool {
+    pub(crate) fn equals(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Null(_), Self::Null(_)) => true,
             (Self::String(a), Self::String(b)) => a == b,

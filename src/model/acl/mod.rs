@@ -17,11 +17,11 @@ use std::fmt;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use super::{Index, Timestamp, go, time};
 pub use access::{Access, Denied, Own, Right};
 pub use rules::{Capability, Level, Rules};
+use serde::{Deserialize, Serialize};
+
+use super::{Index, Timestamp, go_json, time};
 
 /// The policy that holds for whoever shows no token.
 pub const ANONYMOUS: &str = "anonymous";
@@ -181,10 +181,10 @@ pub struct AclToken {
     #[serde(rename = "Type")]
     pub kind: TokenType,
     /// Its policies; one that is not there may be made later.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub policies: Vec<String>,
     /// Its roles.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub roles: Vec<RoleLink>,
     /// Whether other regions know it.
     pub global: bool,

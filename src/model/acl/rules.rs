@@ -2,14 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::go;
+use crate::go_json;
 
 /// An enum whose variants are words of the language.
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $word:literal,)* }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-        #[expect(missing_docs, reason = "the variants are Nomad's words")]
         pub enum $name { $(#[serde(rename = $word)] $variant,)* }
 
         impl $name {
@@ -237,13 +236,13 @@ pub fn implied(capability: Capability) -> &'static [Capability] {
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rules {
     /// Of namespaces.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub namespaces: Vec<NamespaceRule>,
     /// Of node pools.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub node_pools: Vec<Rule<NodePoolCapability>>,
     /// Of volumes of hosts.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub host_volumes: Vec<Rule<HostVolumeCapability>>,
     /// Of the agents.
     pub agent: Option<LevelRule>,
@@ -266,7 +265,7 @@ pub struct NamespaceRule {
     /// The short word, if one was written.
     pub policy: String,
     /// All that it stands for, and what was written out.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub capabilities: Vec<Capability>,
     /// What may be done with the variables there.
     pub variables: Option<VariablesRule>,
@@ -277,7 +276,7 @@ pub struct NamespaceRule {
 #[serde(rename_all = "PascalCase", default)]
 pub struct VariablesRule {
     /// By path.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub paths: Vec<PathRule>,
 }
 
@@ -288,7 +287,7 @@ pub struct PathRule {
     /// Which.
     pub path_spec: String,
     /// What.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub capabilities: Vec<VariableCapability>,
 }
 
@@ -319,6 +318,6 @@ pub struct OperatorRule {
     /// The short word, if one was written: how much may be done with their settings.
     pub policy: String,
     /// All that it stands for, and what was written out.
-    #[serde(with = "go")]
+    #[serde(with = "go_json")]
     pub capabilities: Vec<OperatorCapability>,
 }

@@ -6,10 +6,11 @@ use std::sync::Weak;
 use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::Duration;
 
-use super::super::error::NetworkError;
-use super::super::{dns, netns};
+use stead_sys::{clock, error};
+
 use super::{Actor, Request, log};
-use crate::sys::{clock, report};
+use crate::error::NetworkError;
+use crate::{dns, netns};
 
 /// The header of a DNS packet that asks nothing. Whoever speaks DNS answers it, with an error.
 const NOTHING: [u8; 12] = [0; 12];
@@ -54,7 +55,7 @@ impl Actor {
             && let Err(error) = self.lead_dns(&[port])
         {
             // Before Linux 5.12 no table ends with its owner; one that stays would lead to nobody.
-            let error = report::chain(&error);
+            let error = error::chain(&error);
             tracing::warn!(%error, "tasks do not find services by their names");
             self.config.dns_port = None;
             return;

@@ -7,9 +7,9 @@
 //! stop at a failure, and needs no setup to have been there.
 
 mod dns;
+mod reconcile;
 mod restore;
 mod setup;
-mod table;
 mod teardown;
 
 use std::collections::BTreeMap;
@@ -19,28 +19,27 @@ use std::sync::Weak;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
+use dns::{Dns, Try};
+use stead_sys::clock;
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use super::bridge::Bridge;
-use super::claim::Claim;
+use super::bridge_lock::Claim;
 use super::conntrack::Redirected;
 use super::error::NetworkError;
-use super::forward::Probe;
+use super::forward_probe::Probe;
 use super::link::{Link, Links};
-use super::nat::{Foreign, Nat};
-use super::netns;
+use super::nftables::{Foreign, Nat};
 use super::plan::Leases;
-use super::request::{NetworkPlan, NetworkRequest, Published};
 use super::rules::{self, Reach};
 use super::sysctl::{self, Sysctls};
-use super::{NetworkConfig, NetworkStatus};
-use crate::sys::clock;
-use crate::sys::tasks::{Stop, Tasks};
-use dns::{Dns, Try};
+use super::types::{NetworkPlan, NetworkRequest, Published};
+use super::{NetworkConfig, NetworkStatus, netns};
 
 /// The link inside a namespace. Nomad: the same name.
-pub(super) const INTERFACE: &str = "eth0";
+pub(crate) const INTERFACE: &str = "eth0";
 
 /// How long the kernel may take to remove the links of a namespace that is gone, before we do it.
 const LINGER: Duration = Duration::from_secs(1);
@@ -51,7 +50,7 @@ type Reply<T> = oneshot::Sender<Result<T, NetworkError>>;
 
 /// What the owner can be asked.
 #[derive(Debug)]
-pub(super) enum Request {
+pub(crate) enum Request {
     SetUp(Box<NetworkRequest>, Reply<NetworkStatus>),
     Follow(Vec<Vec<IpAddr>>, Vec<Published>, Reply<Vec<(String, NetworkError)>>),
     TearDown(String, Reply<()>),
@@ -73,7 +72,7 @@ struct Alloc {
 }
 
 #[derive(Debug)]
-pub(super) struct Actor {
+pub(crate) struct Actor {
     config: NetworkConfig,
     runtime: Handle,
     stop: Stop,
@@ -106,7 +105,7 @@ pub(super) struct Actor {
 }
 
 impl Actor {
-    pub(super) fn open(
+    pub(crate) fn open(
         mut config: NetworkConfig,
         runtime: Handle,
         stop: Stop,
@@ -149,7 +148,7 @@ impl Actor {
     }
 
     /// Serves until told to close or until nobody can ask any more.
-    pub(super) fn run(mut self, requests: &Receiver<Request>) {
+    pub(crate) fn run(mut self, requests: &Receiver<Request>) {
         let runtime = self.runtime.clone();
         let mut closed = None;
         loop {
@@ -254,5 +253,5 @@ fn is_link_name(name: &str) -> bool {
 }
 
 fn log(error: &NetworkError) {
-    tracing::error!("{}", crate::sys::report::chain(error));
+    tracing::error!("{}", stead_sys::error::chain(error));
 }

@@ -3,24 +3,22 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use super::super::error::NetworkError;
-use super::super::hold::{self, Held};
-use super::super::link::Link;
-use super::super::request::{Attachment, NetworkPlan, Published};
-use super::super::{Restored, netns, rules};
+use stead_sys::clock;
+
 use super::setup::serve_ports;
 use super::{Actor, Alloc, log};
-use crate::sys::clock;
+use crate::error::NetworkError;
+use crate::link::Link;
+use crate::port_reservation::{self, Held};
+use crate::types::{Attachment, NetworkPlan, Published};
+use crate::{Restored, netns, rules};
 
 /// How often a port that another program has is tried: the kernel tells nobody when it is free.
 const HOLD_AGAIN: Duration = Duration::from_secs(2);
 
 impl Actor {
     /// Takes over what an earlier agent made for `plans`, and removes what nobody wants.
-    pub(in super::super) fn restore(
-        &mut self,
-        plans: Vec<NetworkPlan>,
-    ) -> Result<Restored, NetworkError> {
+    pub(crate) fn restore(&mut self, plans: Vec<NetworkPlan>) -> Result<Restored, NetworkError> {
         let mut restored = Restored::default();
         let links =
             if plans.is_empty() { Vec::new() } else { self.links.all().unwrap_or_default() };
@@ -154,7 +152,7 @@ impl Actor {
             return;
         }
         for plan in std::mem::take(&mut self.unheld) {
-            match hold::bind_all(&plan, self.with_v6) {
+            match port_reservation::bind_all(&plan, self.with_v6) {
                 Ok(held) => match self.keep_held(&plan, held) {
                     Ok(()) => tracing::info!(alloc = %plan.alloc_id, "a port of it is held again"),
                     Err(error) => log(&error),

@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use super::super::error::NetworkError;
-use super::super::hold::{self, Held};
-use super::super::link::{Link, Links, Veth};
-use super::super::plan;
-use super::super::request::{Address4, Address6, Attachment, NetworkPlan, NetworkRequest};
-use super::super::{NetworkStatus, holder, netns, proxy, rules, sysctl};
+use stead_sys::tasks::Tasks;
+
 use super::{Actor, Alloc, INTERFACE, log};
-use crate::sys::tasks::Tasks;
+use crate::error::NetworkError;
+use crate::link::{Link, Links, Veth};
+use crate::port_reservation::{self, Held};
+use crate::types::{Address4, Address6, Attachment, NetworkPlan, NetworkRequest};
+use crate::{NetworkStatus, netns, plan, port_owner, proxy, rules, sysctl};
 
 /// How often a port that is taken is tried again …
 const TRIES: usize = 4;
@@ -91,8 +91,9 @@ impl Actor {
     }
 
     pub(super) fn bind(&self, plan: &NetworkPlan) -> Result<Vec<Held>, NetworkError> {
-        let taken = |refused: &hold::Refused| refused.source.kind() == io::ErrorKind::AddrInUse;
-        let mut bound = hold::bind_all(plan, self.with_v6);
+        let taken =
+            |refused: &port_reservation::Refused| refused.source.kind() == io::ErrorKind::AddrInUse;
+        let mut bound = port_reservation::bind_all(plan, self.with_v6);
         // A process that this agent is just starting has copies of its sockets, also of closed ones, until it becomes
         // another program: a port that was given back a moment ago may still look taken.
         for _ in 0..TRIES {
@@ -100,7 +101,7 @@ impl Actor {
                 break;
             }
             self.runtime.block_on(tokio::time::sleep(TRY_AGAIN));
-            bound = hold::bind_all(plan, self.with_v6);
+            bound = port_reservation::bind_all(plan, self.with_v6);
         }
         bound.map_err(|refused| {
             let (label, port) = (refused.port.label, refused.port.host_port);
@@ -114,7 +115,7 @@ impl Actor {
                     source: refused.source,
                 };
             }
-            let holder = holder::find(protocol, address, port);
+            let holder = port_owner::find(protocol, address, port);
             NetworkError::PortHeld { label, port, protocol, address, holder }
         })
     }

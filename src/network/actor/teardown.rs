@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
-use super::super::error::NetworkError;
-use super::super::request::{Attachment, NetworkPlan};
-use super::super::{dns, iptables, netns, plan, rules};
+use stead_sys::clock;
+
 use super::dns::{Dns, Try};
 use super::{Actor, Alloc, CLOSE, LINGER, bridge, log};
-use crate::sys::clock;
+use crate::error::NetworkError;
+use crate::types::{Attachment, NetworkPlan};
+use crate::{dns, iptables, netns, plan, rules};
 
 impl Actor {
     pub(super) fn tear_down(&mut self, alloc_id: &str) -> Result<(), NetworkError> {

@@ -12,7 +12,6 @@ use nix::sys::socket::{
     recv, send, setsockopt, socket,
 };
 use nix::sys::time::{TimeVal, TimeValLike as _};
-
 use wire::{Message, Reply, half};
 
 const REQUEST: u16 = half(libc::NLM_F_REQUEST);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::ipam::{Pool, Subnet4, Subnet6};
 use super::ports::Ports;
-use super::request::{
+use super::types::{
     Attachment, Mode, NetworkPlan, NetworkRequest, PlannedPort, PortRequest, Protocol, Published,
     Scope,
 };
@@ -139,7 +139,7 @@ pub fn plan(
     Ok(plan)
 }
 
-pub(super) fn checked_id(id: &str) -> Result<String, PlanError> {
+pub(crate) fn checked_id(id: &str) -> Result<String, PlanError> {
     let fits = (1..=64).contains(&id.len()) && !id.starts_with('-');
     if fits && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
         Ok(id.to_owned())
@@ -165,7 +165,7 @@ fn checked_hostname(name: &str) -> Result<String, PlanError> {
 
 /// The host's end of the link: `vs` and the first twelve characters of the id without dashes, 14 in all. A link
 /// name holds 15. The rules for udev in `systemd/` know it by that.
-pub(super) fn veth_name(alloc_id: &str) -> String {
+pub(crate) fn veth_name(alloc_id: &str) -> String {
     let short = alloc_id.chars().filter(|c| *c != '-').take(12);
     std::iter::once('v').chain(std::iter::once('s')).chain(short).collect()
 }

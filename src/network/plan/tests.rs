@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
-use super::super::request::Protocols;
 use super::*;
+use crate::types::Protocols;
 
 fn settings() -> Settings {
     Settings {

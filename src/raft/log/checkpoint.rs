@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use stead_sys::clock;
+
 use super::file::LogFile;
 use super::{LogError, lock};
-use crate::sys::clock;
 
 /// After about how many pages the write-ahead log is copied: half of what there is room for ([`super::file`]).
 const EVERY_PAGES: u64 = 400;

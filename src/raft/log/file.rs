@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, OptionalExtension as _, params};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stead_sys::fs::stretch_wal;
 
 use super::Text;
-use super::left::{LOST, Lost, TOLD};
-use crate::raft::forms::{Ballot, Circle, EntryKind, FORMAT, LineError, Position, entry_of};
-use crate::raft::types::{Entry, LogId, Vote};
-use crate::sys::fs::stretch_wal;
+use super::force_membership::{LOST, Lost, TOLD};
+use crate::format::{Ballot, Circle, EntryKind, FORMAT, LineError, Position, entry_of};
+use crate::types::{Entry, LogId, Vote};
 
 /// How many rows of what was purged are deleted with each transaction, so that none takes long.
 const TRASH_ROWS: u64 = 256;
@@ -181,7 +181,7 @@ impl LogFile {
                  kind INTEGER NOT NULL, body TEXT NOT NULL);",
         )?;
         self.put("format", &FORMAT)?;
-        self.put("node", &crate::sys::ids::random_u64())?;
+        self.put("node", &stead_sys::ids::random_u64())?;
         transaction.commit()
     }
 

@@ -5,7 +5,7 @@
 
 mod checkpoint;
 mod file;
-mod left;
+mod force_membership;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +15,18 @@ use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{OptionalSend, RaftLogReader};
-
-use super::batch::Batch;
-use super::forms::entry_text;
-use super::types::{Entry, LogId, Types, Vote};
-use crate::sys::tasks::blocking;
 pub use file::LogError;
 use file::{LogFile, Row};
-pub(super) use left::{Left, Lost};
-pub(super) use writer::DiskState;
+pub(crate) use force_membership::{Left, Lost};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
+use stead_sys::tasks::blocking;
+pub(crate) use writer::DiskState;
 use writer::{Request, Writer};
+
+use super::batch::Batch;
+use super::format::entry_text;
+use super::types::{Entry, LogId, Types, Vote};
 
 /// How many written entries are kept in memory for followers and the state machine …
 const KEPT_ENTRIES: usize = 1024;
@@ -38,7 +38,7 @@ const SENT_BYTES: usize = 512 << 10;
 
 /// The log of one server. Clones are the same log.
 #[derive(Debug, Clone)]
-pub(super) struct LogStore {
+pub(crate) struct LogStore {
     shared: Arc<Shared>,
 }
 
@@ -79,13 +79,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl LogStore {
     /// A log that is kept nowhere, of a server with a fresh identity.
-    pub(super) fn in_memory() -> Self {
-        Self::without_disk(crate::sys::ids::random_u64(), false)
+    pub(crate) fn in_memory() -> Self {
+        Self::without_disk(stead_sys::ids::random_u64(), false)
     }
 
     /// The same, of a test that holds it while its server is away.
     #[cfg(test)]
-    pub(super) fn held(node: u64) -> Self {
+    pub(crate) fn held(node: u64) -> Self {
         Self::without_disk(node, true)
     }
 
@@ -95,7 +95,7 @@ impl LogStore {
     }
 
     /// Opens or makes the log in `path`.
-    pub(super) fn open(path: &Path) -> Result<Self, LogError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, LogError> {
         let (file, head) = LogFile::open(path)?;
         let reader = LogFile::reader(path)?;
         let checkpoints = LogFile::reader(path)?;
@@ -114,27 +114,27 @@ impl LogStore {
     }
 
     /// The identity of the server whose log it is.
-    pub(super) fn node(&self) -> u64 {
+    pub(crate) fn node(&self) -> u64 {
         self.shared.node
     }
 
     /// Who is not listened to any more: the cluster went on without them.
-    pub(super) fn lost(&self) -> &Lost {
+    pub(crate) fn lost(&self) -> &Lost {
         &self.shared.lost
     }
 
     /// Whether it outlives its server, so that others may count on it. Its commands need a text.
-    pub(super) fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         self.shared.disk.is_some() || self.shared.is_held
     }
 
     /// Whether the log can be written.
-    pub(super) fn disk(&self) -> DiskState {
+    pub(crate) fn disk(&self) -> DiskState {
         self.shared.disk.as_ref().map_or(DiskState::Good, |disk| disk.writer.disk())
     }
 
     /// Completes when the log cannot be written.
-    pub(super) async fn failed(&self) {
+    pub(crate) async fn failed(&self) {
         if let Some(disk) = &self.shared.disk {
             let mut state = disk.writer.follow_disk();
             // Ends only with the log.
@@ -146,7 +146,7 @@ impl LogStore {
     }
 
     /// Writes what is left to write and closes the file.
-    pub(super) async fn close(&self) {
+    pub(crate) async fn close(&self) {
         if let Some(disk) = &self.shared.disk {
             let committed = lock(&self.shared.view).committed;
             disk.writer.push(Request::Committed(committed));
@@ -155,7 +155,7 @@ impl LogStore {
     }
 
     /// How many transactions and entries were written since the start: for benchmarks.
-    pub(super) fn written(&self) -> (u64, u64) {
+    pub(crate) fn written(&self) -> (u64, u64) {
         self.shared.disk.as_ref().map(|disk| disk.writer.written()).unwrap_or_default()
     }
 
@@ -171,24 +171,24 @@ impl LogStore {
     }
 
     /// The last entry.
-    pub(super) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         lock(&self.shared.view).last
     }
 
     /// Whom this server voted for, or follows.
-    pub(super) fn vote(&self) -> Option<Vote> {
+    pub(crate) fn vote(&self) -> Option<Vote> {
         lock(&self.shared.view).vote
     }
 
     /// Who votes, as the last entry about that has it, and which entry that is.
-    pub(super) fn voters(&self) -> io::Result<Option<(u64, BTreeSet<u64>)>> {
+    pub(crate) fn voters(&self) -> io::Result<Option<(u64, BTreeSet<u64>)>> {
         let Some(disk) = &self.shared.disk else { return Ok(None) };
         let found = lock(&disk.reader).circle().map_err(io::Error::other)?;
         Ok(found.map(|(index, circle)| (index, circle.voters.into_iter().flatten().collect())))
     }
 
     /// Who wrote the entry at `index`; none where that is not known any more.
-    pub(super) async fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
+    pub(crate) async fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
         // What is purged may still be on the disk, with ends that nobody agreed on.
         let purged = lock(&self.shared.view).purged;
         if purged.is_some_and(|purged| index <= purged.index) {
@@ -278,7 +278,7 @@ impl View {
 }
 
 /// About what an entry takes in memory until it is applied.
-pub(super) fn length(entry: &Entry) -> usize {
+pub(crate) fn length(entry: &Entry) -> usize {
     match &entry.payload {
         openraft::EntryPayload::Normal(batch) => 2 * batch.text().len() + 256,
         openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 256,
@@ -289,7 +289,7 @@ fn row_of(entry: &Entry) -> Row {
     let (kind, text) = match &entry.payload {
         // The text is shared, not copied: it may be long.
         openraft::EntryPayload::Normal(batch) => {
-            (super::forms::EntryKind::Commands, Text::Batch(batch.clone()))
+            (super::format::EntryKind::Commands, Text::Batch(batch.clone()))
         }
         openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => {
             let (kind, text) = entry_text(entry);

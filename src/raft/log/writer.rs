@@ -12,14 +12,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use openraft::storage::IOFlushed;
+use stead_sys::clock;
 use tokio::sync::{oneshot, watch};
 
 use super::checkpoint::Checkpointer;
 use super::file::{LogFile, Row};
 use super::{LogError, lock};
-use crate::raft::forms::{Ballot, Position};
-use crate::raft::types::{LogId, Types};
-use crate::sys::clock;
+use crate::format::{Ballot, Position};
+use crate::types::{LogId, Types};
 
 /// Requests that are written together at most.
 const BATCH: usize = 1024;
@@ -50,7 +50,7 @@ pub(super) enum Request {
 
 /// Whether the log can be written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::raft) enum DiskState {
+pub(crate) enum DiskState {
     #[default]
     Good,
     /// There is no room on it.

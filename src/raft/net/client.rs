@@ -14,21 +14,21 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stead_model::Timestamp;
+use stead_state::{State, Watch};
+use stead_sys::clock;
 use tokio::sync::watch;
 
-use super::history::Acked;
+use super::divergence::Acked;
 use super::wire::{
     Append, Appended, AskVote, Envelope, GIVEN_UP, GiveVote, Part, PartTaken, Transfer, Transferred,
 };
 use super::{RpcKind, Transport, TransportError, snapshot};
-use crate::model::Timestamp;
-use crate::raft::forms::{FORMAT, LineError};
-use crate::raft::log::{LogStore, length};
-use crate::raft::members::MemberStatus;
-use crate::raft::outcast::{Outcast, Why};
-use crate::raft::types::{LogId, Member, Snapshot, Types, Vote};
-use crate::state::{State, Watch};
-use crate::sys::clock;
+use crate::fencing::{Outcast, Why};
+use crate::format::{FORMAT, LineError};
+use crate::log::{LogStore, length};
+use crate::members::MemberStatus;
+use crate::types::{LogId, Member, Snapshot, Types, Vote};
 
 /// How long one part of a snapshot may take.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,34 +38,34 @@ const PER_BYTE: Duration = Duration::from_micros(5);
 
 /// The way to all other servers.
 #[derive(Debug, Clone)]
-pub(in crate::raft) struct Network {
-    pub(in crate::raft) own: u64,
-    pub(in crate::raft) transport: Arc<dyn Transport>,
+pub(crate) struct Network {
+    pub(crate) own: u64,
+    pub(crate) transport: Arc<dyn Transport>,
     /// Knows the cluster's identity.
-    pub(in crate::raft) watch: Watch,
+    pub(crate) watch: Watch,
     /// Knows where the others are now: openraft goes on with the address that a server had at first.
-    pub(in crate::raft) members: watch::Receiver<Vec<MemberStatus>>,
-    pub(in crate::raft) sendings: Sendings,
+    pub(crate) members: watch::Receiver<Vec<MemberStatus>>,
+    pub(crate) sendings: Sendings,
     /// Who answers, and who does not; a change is told once.
-    pub(in crate::raft) reached: Reached,
+    pub(crate) reached: Reached,
     /// Hears that the cluster goes on without this server.
-    pub(in crate::raft) outcast: Arc<Outcast>,
-    pub(in crate::raft) log: LogStore,
+    pub(crate) outcast: Arc<Outcast>,
+    pub(crate) log: LogStore,
     /// Knows what the others have.
-    pub(in crate::raft) acked: Acked,
+    pub(crate) acked: Acked,
 }
 
 /// Since when each server that was asked answers; none for one that did not when it was asked last. Locked for moments only.
-pub(in crate::raft) type Reached = Arc<Mutex<BTreeMap<u64, Option<Timestamp>>>>;
+pub(crate) type Reached = Arc<Mutex<BTreeMap<u64, Option<Timestamp>>>>;
 
 /// How far snapshots have come that are being sent, by whom they are for: the rows that were taken, and how many there are.
 #[derive(Debug, Clone, Default)]
-pub(in crate::raft) struct Sendings(Arc<Mutex<Sent>>);
+pub(crate) struct Sendings(Arc<Mutex<Sent>>);
 
 type Sent = BTreeMap<u64, (u64, u64)>;
 
 impl Sendings {
-    pub(in crate::raft) fn of(&self, target: u64) -> Option<(u64, u64)> {
+    pub(crate) fn of(&self, target: u64) -> Option<(u64, u64)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&target).copied()
     }
 
@@ -80,7 +80,7 @@ impl Sendings {
 
 /// The way to one of them.
 #[derive(Debug)]
-pub(in crate::raft) struct Client {
+pub(crate) struct Client {
     network: Network,
     target: u64,
     address: String,
@@ -103,7 +103,7 @@ enum CallError {
 
 impl From<CallError> for RPCError<Types> {
     fn from(error: CallError) -> Self {
-        Self::Unreachable(Unreachable::from_string(crate::sys::report::chain(&error)))
+        Self::Unreachable(Unreachable::from_string(stead_sys::error::chain(&error)))
     }
 }
 
@@ -183,7 +183,7 @@ impl Client {
         told: impl Fn(u64),
     ) -> Result<PartTaken, CallError> {
         let mut rows = 0;
-        let sending = crate::sys::ids::random_u64();
+        let sending = stead_sys::ids::random_u64();
         let mut parts = snapshot::Parts::new(vote, sending, &taken);
         loop {
             let part: Part = parts.next_part();

@@ -1,7 +1,7 @@
 //! Calls between servers. What carries them is lent by the agent; what they say is ours.
 
 mod client;
-mod history;
+mod divergence;
 mod serve;
 mod snapshot;
 mod wire;
@@ -10,11 +10,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub(crate) use client::{Network, Reached, Sendings};
+pub(crate) use divergence::Acked;
 use futures::future::BoxFuture;
-
-pub(super) use client::{Network, Reached, Sendings};
-pub(super) use history::Acked;
-pub(super) use serve::{Desk, serve};
+pub(crate) use serve::{Desk, serve};
 
 /// What a call asks for. Each may have its own path or stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -8,29 +8,28 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use stead_state::Watch;
+use stead_sys::clock;
 use tokio::sync::Mutex;
 
-use super::RpcKind;
-use super::history;
 use super::snapshot::{self, Incoming};
 use super::wire::{
     self, Append, Appended, AskVote, GiveVote, Part, PartTaken, Transfer, Transferred,
 };
-use crate::raft::error::RpcError;
-use crate::raft::forms::{Ballot, LineError, Position};
-use crate::raft::log::LogStore;
-use crate::raft::members;
-use crate::raft::outcast::Outcast;
-use crate::raft::types::{LogId, Openraft, Snapshot, Types, Vote};
-use crate::state::Watch;
-use crate::sys::clock;
+use super::{RpcKind, divergence};
+use crate::error::RpcError;
+use crate::fencing::Outcast;
+use crate::format::{Ballot, LineError, Position};
+use crate::log::LogStore;
+use crate::members;
+use crate::types::{LogId, Openraft, Snapshot, Types, Vote};
 
 /// What is needed to answer.
 #[derive(Debug)]
-pub(in crate::raft) struct Desk {
-    pub(in crate::raft) own: u64,
-    pub(in crate::raft) raft: Openraft,
-    pub(in crate::raft) watch: Watch,
+pub(crate) struct Desk {
+    pub(crate) own: u64,
+    pub(crate) raft: Openraft,
+    pub(crate) watch: Watch,
     log: LogStore,
     outcast: Arc<Outcast>,
     /// A snapshot on its way here. Held while a part is added and while the whole is installed, so that two
@@ -41,7 +40,7 @@ pub(in crate::raft) struct Desk {
 }
 
 impl Desk {
-    pub(in crate::raft) fn new(
+    pub(crate) fn new(
         own: u64,
         raft: Openraft,
         watch: Watch,
@@ -52,7 +51,7 @@ impl Desk {
     }
 
     /// How long ago a leader was heard of; since the start when none was.
-    pub(in crate::raft) fn silence(&self) -> Duration {
+    pub(crate) fn silence(&self) -> Duration {
         clock::monotonic() - *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -80,7 +79,8 @@ impl Desk {
         let request = append.into_request().map_err(malformed_entry)?;
         let applied = self.raft.metrics().borrow_watched().last_applied;
         // What cannot be read is found out when it is written.
-        let fault = history::fault(&self.log, applied, leader, &request).await.unwrap_or_default();
+        let fault =
+            divergence::fault(&self.log, applied, leader, &request).await.unwrap_or_default();
         // One that was replaced lacks what was agreed on since, and is told so, by its vote. Asked last: it may be replaced just now.
         let newest = self.log.vote().map(|vote| vote.leader_id);
         let is_replaced = newest.is_some_and(|newest| newest > request.vote.leader_id);
@@ -92,11 +92,7 @@ impl Desk {
 }
 
 /// Answers a call of another server.
-pub(in crate::raft) async fn serve(
-    desk: &Desk,
-    kind: RpcKind,
-    body: &[u8],
-) -> Result<Bytes, RpcError> {
+pub(crate) async fn serve(desk: &Desk, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
     match answer(desk, kind, body).await {
         Err(RpcError::Lost { told: true, .. }) => Ok(Bytes::from_static(wire::GIVEN_UP)),
         answered => answered,

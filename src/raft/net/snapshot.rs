@@ -1,11 +1,12 @@
 //! A snapshot on its way: rows in parts of about a megabyte, so that neither side holds it twice.
 
+use stead_model::StoredRow;
+use stead_state::{State, Table};
+
 use super::wire::{Part, PartEnd};
-use crate::model::StoredRow;
-use crate::raft::error::RpcError;
-use crate::raft::forms::{Ballot, SnapshotHead};
-use crate::raft::types::{Snapshot, SnapshotMeta, Vote};
-use crate::state::{State, Table};
+use crate::error::RpcError;
+use crate::format::{Ballot, SnapshotHead};
+use crate::types::{Snapshot, SnapshotMeta, Vote};
 
 /// About how long a part is.
 const PART_BYTES: usize = 1 << 20;

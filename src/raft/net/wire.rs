@@ -7,12 +7,12 @@ use openraft::raft::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use stead_model::StoredRow;
 
-use crate::model::StoredRow;
-use crate::raft::error::RpcError;
-use crate::raft::forms::{Ballot, FORMAT, Line, LineError, Position, SnapshotHead};
-use crate::raft::log::Lost;
-use crate::raft::types::{LogId, Types, Vote};
+use crate::error::RpcError;
+use crate::format::{Ballot, FORMAT, Line, LineError, Position, SnapshotHead};
+use crate::log::Lost;
+use crate::types::{LogId, Types, Vote};
 
 /// The answer to a server that the cluster goes on without, whatever it asks.
 pub(super) const GIVEN_UP: &[u8] = b"\"given up\"";

@@ -1,2 +1,2 @@
-mod growing;
+mod resize;
 mod storage;

@@ -9,14 +9,14 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{RaftLogReader as _, StorageError};
+use stead_state::disk::Disk;
+use stead_state::{Command, Intent, State, Watch};
 
-use crate::raft::batch::Batch;
-use crate::raft::keeper::Keeper;
-use crate::raft::log::LogStore;
-use crate::raft::machine::Machine;
-use crate::raft::types::{Entry, LeaderId, LogId, Types};
-use crate::state::disk::Disk;
-use crate::state::{Command, Intent, State, Watch};
+use crate::batch::Batch;
+use crate::log::LogStore;
+use crate::state_machine::Machine;
+use crate::state_writer::Keeper;
+use crate::types::{Entry, LeaderId, LogId, Types};
 
 struct OnDisk;
 
@@ -52,7 +52,7 @@ async fn openrafts_suite_passes_in_memory() {
 
 fn entry(index: u64) -> Entry {
     let command = Command {
-        time: crate::model::Timestamp(1),
+        time: stead_model::Timestamp(1),
         intent: Intent::SetClusterId(format!("{index:>2000}")),
     };
     let text = serde_json::to_string(&command).unwrap();

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::usage::Shortage;
-use crate::model::{AllocMetric, Node};
-use crate::scheduler::input::Lookup;
+use stead_model::usage::Shortage;
+use stead_model::{AllocMetric, Node};
+
+use crate::input::Lookup;
 
 fn add(counts: &mut BTreeMap<String, i64>, key: &str) {
     match counts.get_mut(key) {

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use stead_model::hash::HashMap;
+use stead_model::job::JobType;
+use stead_model::{Affinity, AllocMetric, Allocation, Job, Node, NodeId, Resources, TaskGroup};
+
 use super::Wish;
-use crate::model::hash::HashMap;
-use crate::model::job::JobType;
-use crate::model::{Affinity, AllocMetric, Allocation, Job, Node, NodeId, Resources, TaskGroup};
-use crate::scheduler::assign::Ask;
-use crate::scheduler::constraint::{Compiled, DISTINCT_HOSTS};
-use crate::scheduler::distinct::{DistinctProperty, wants_distinct_hosts};
-use crate::scheduler::feasible::Requirements;
-use crate::scheduler::input::{Config, Lookup, NodeSet};
-use crate::scheduler::rank::{self, Score};
-use crate::scheduler::spread::Spreads;
+use crate::assign::Ask;
+use crate::constraint::{Compiled, DISTINCT_HOSTS};
+use crate::distinct::{DistinctProperty, wants_distinct_hosts};
+use crate::feasible::Requirements;
+use crate::input::{Config, Lookup, NodeSet};
+use crate::rank::{self, Score};
+use crate::spread::Spreads;
 
 /// Nodes that are looked at when spread or affinity make it matter.
 const WIDE_LIMIT: usize = 100;

@@ -2,27 +2,28 @@
 
 mod explain;
 mod group;
-mod walk;
+mod node_order;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use explain::{exhaust, filter};
+use group::{Counts, Group, Source, change};
+use node_order::Walk;
+use stead_model::hash::{HashMap, HashSet};
+use stead_model::job::JobType;
+use stead_model::usage::{Capacity, NodeUse, Sum};
+use stead_model::{
+    AllocId, AllocMetric, AllocatedResources, Allocation, Job, JobKey, Node, NodeId, NodeStatus,
+    TaskGroup,
+};
+
 use super::constraint::Compiled;
 use super::input::{Config, Input, Lookup, NodeSet, may_host};
 use super::preempt;
 use super::rank::{self, Score};
-use super::seed::Sequence;
-use crate::model::hash::{HashMap, HashSet};
-use crate::model::job::JobType;
-use crate::model::usage::{Capacity, NodeUse, Sum};
-use crate::model::{
-    AllocId, AllocMetric, AllocatedResources, Allocation, Job, JobKey, Node, NodeId, NodeStatus,
-    TaskGroup,
-};
-use explain::{exhaust, filter};
-use group::{Counts, Group, Source, change};
-use walk::Walk;
+use super::rng::Sequence;
 
 /// Nodes that score nothing and are set aside while better ones may follow.
 const MAX_SET_ASIDE: usize = 3;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use stead_model::deployment::DeploymentState;
+use stead_model::{Deployment, DeploymentId, DeploymentStatus, Job, TaskGroup};
+
 use super::{Reconciler, Set, status_update};
-use crate::model::deployment::DeploymentState;
-use crate::model::{Deployment, DeploymentId, DeploymentStatus, Job, TaskGroup};
 
 pub(super) const STOPPED: &str = "Cancelled because job is stopped";
 pub(super) const NEWER_JOB: &str = "Cancelled due to newer version of job";
@@ -72,7 +73,7 @@ impl Reconciler<'_, '_> {
         if !rolls || state.desired_total == 0 {
             return;
         }
-        let of_version = |alloc: &&Arc<crate::model::Allocation>| {
+        let of_version = |alloc: &&Arc<stead_model::Allocation>| {
             alloc
                 .job
                 .as_ref()

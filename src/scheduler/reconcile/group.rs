@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use stead_model::deployment::DeploymentState;
+use stead_model::{Allocation, ClientStatus, EvalId, Job, Nanos, TaskGroup, Timestamp};
+
 use super::names::Names;
 use super::set::{self, ByFailure, Set, by_failure, by_node, without};
 use super::stop::Surplus;
 use super::{FollowUp, Place, Reconciler, reason};
-use crate::model::deployment::DeploymentState;
-use crate::model::{Allocation, ClientStatus, EvalId, Job, Nanos, TaskGroup, Timestamp};
-use crate::scheduler::updated;
+use crate::inplace;
 
 /// Later replacements within this time of each other share an evaluation.
 const BATCHED: Nanos = Nanos::from_secs(5);
@@ -270,14 +271,14 @@ impl Reconciler<'_, '_> {
             let old = alloc.job.clone();
             let same = old.as_ref().is_none_or(|old| old.job_modify_index == job.job_modify_index);
             let replaced =
-                old.as_ref().is_some_and(|old| updated::must_replace(old, job, &group.name));
+                old.as_ref().is_some_and(|old| inplace::must_replace(old, job, &group.name));
             if same {
                 ignore += 1;
             } else if replaced {
                 destructive.push(Arc::clone(alloc));
             } else if alloc.is_terminal() {
                 // Nobody is left to hear of a new text, which may be the cure.
-                if old.is_some_and(|old| updated::are_rewritten(&old, job, &group.name)) {
+                if old.is_some_and(|old| inplace::are_rewritten(&old, job, &group.name)) {
                     destructive.push(Arc::clone(alloc));
                 } else {
                     ignore += 1;

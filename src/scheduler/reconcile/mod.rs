@@ -23,15 +23,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use set::{Set, by_node, ended_unheard, ran_successfully};
-
-use super::input::Input;
-use super::placer::Placer;
-use crate::model::hash::HashSet;
-use crate::model::plan::{DeploymentStatusUpdate, DesiredUpdates};
-use crate::model::{
+use stead_model::hash::HashSet;
+use stead_model::plan::{DeploymentStatusUpdate, DesiredUpdates};
+use stead_model::{
     Allocation, ClientStatus, Deployment, DeploymentId, DeploymentStatus, EvalId, Evaluation, Job,
     Timestamp,
 };
+
+use super::input::Input;
+use super::placer::Placer;
 
 /// Why an allocation is stopped, in Nomad's words.
 pub mod reason {
@@ -136,7 +136,7 @@ impl<'p, 'a> Reconciler<'p, 'a> {
             input,
             placer,
             now,
-            is_batch: input.kind() == crate::model::JobType::Batch,
+            is_batch: input.kind() == stead_model::JobType::Batch,
             deployment: None,
             old_deployment: None,
             deployment_is_new: false,
@@ -248,10 +248,10 @@ impl<'p, 'a> Reconciler<'p, 'a> {
         let id = EvalId::from(self.placer.fresh_id());
         let (triggered_by, text) = match kind {
             FollowUp::Reschedule => {
-                (crate::model::EvalTrigger::AllocReschedule, "created for delayed rescheduling")
+                (stead_model::EvalTrigger::AllocReschedule, "created for delayed rescheduling")
             }
             FollowUp::Disconnect => (
-                crate::model::EvalTrigger::MaxDisconnectTimeout,
+                stead_model::EvalTrigger::MaxDisconnectTimeout,
                 "created for delayed disconnect timeout",
             ),
         };

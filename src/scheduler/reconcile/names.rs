@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::Allocation;
+use stead_model::Allocation;
 
 /// The names of a group's allocations.
 #[derive(Debug, Clone)]
@@ -84,8 +84,9 @@ impl Names {
 
 #[cfg(test)]
 mod tests {
+    use stead_model::Allocation;
+
     use super::Names;
-    use crate::model::Allocation;
 
     fn named(names: &[&str]) -> Vec<Allocation> {
         names.iter().map(|n| Allocation { name: (*n).into(), ..Allocation::default() }).collect()

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::super::input::Lookup;
-use super::super::reschedule;
-use crate::model::allocation::{AllocStateChange, ClientStatus, DesiredStatus};
-use crate::model::hash::HashSet;
-use crate::model::{AllocId, Allocation, Deployment, EvalId, Nanos, NodeStatus, Task, Timestamp};
+use stead_model::allocation::{AllocStateChange, ClientStatus, DesiredStatus};
+use stead_model::hash::HashSet;
+use stead_model::{AllocId, Allocation, Deployment, EvalId, Nanos, NodeStatus, Task, Timestamp};
+
+use crate::input::Lookup;
+use crate::reschedule;
 
 /// Allocations, by name and age.
 pub type Set = Vec<Arc<Allocation>>;

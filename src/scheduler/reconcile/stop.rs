@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use stead_model::hash::HashSet;
+use stead_model::{AllocId, Allocation, ClientStatus, TaskGroup};
+
 use super::names::Names;
 use super::set::{Set, by_node, without};
 use super::{Reconciler, reason};
-use crate::model::hash::HashSet;
-use crate::model::{AllocId, Allocation, ClientStatus, TaskGroup};
 
 /// What [`Reconciler::surplus`] looks at.
 pub(super) struct Surplus<'s> {

@@ -2,14 +2,14 @@
 //!
 //! [`look`] gathers [`Facts`](judge::Facts), [`judge`] ◆ says what they mean.
 
-pub mod judge;
-mod look;
+pub mod checks;
+mod probe;
 
 use std::path::Path;
 
-pub use judge::{Finding, State};
+pub use checks::{Finding, State};
 
 /// Looks at everything, for an agent with the configuration at `config`. Takes about a second, mostly for the disk.
 pub fn examine(config: Option<&Path>) -> Vec<Finding> {
-    judge::judge(&look::look(config))
+    checks::judge(&probe::look(config))
 }

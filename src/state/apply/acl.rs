@@ -1,11 +1,11 @@
 //! Policies, roles and tokens.
 
-use crate::model::Index;
-use crate::model::acl::{AclPolicy, AclRole, AclToken, RoleLink};
-use crate::state::command::{AclChange, Refusal, Reply};
-use crate::state::tables::State;
+use stead_model::Index;
+use stead_model::acl::{AclPolicy, AclRole, AclToken, RoleLink};
 
 use super::transaction::Transaction;
+use crate::command::{AclChange, Refusal, Reply};
+use crate::tables::State;
 
 /// Changes who may do what. Nomad: the texts are its own.
 pub(super) fn carry_out(tx: &mut Transaction<'_>, change: &AclChange) -> Result<Reply, Refusal> {

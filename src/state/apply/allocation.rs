@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::model::allocation::{AllocDeploymentStatus, DesiredTransition};
-use crate::model::{AllocId, Allocation, JobKey, Node, NodeId, Registration};
-use crate::state::command::{Refusal, Reply};
+use stead_model::allocation::{AllocDeploymentStatus, DesiredTransition};
+use stead_model::{AllocId, Allocation, JobKey, Node, NodeId, Registration};
 
 use super::transaction::Transaction;
 use super::{deployment, status, summary};
+use crate::command::{Refusal, Reply};
 
 /// Takes over what nodes say, but only what a node may say: statuses, task states, addresses and health.
 pub(super) fn update_from_client(tx: &mut Transaction<'_>, allocs: &[Allocation]) {

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::allocation::AllocDeploymentStatus;
-use crate::model::deployment::DeploymentState;
-use crate::model::plan::DeploymentStatusUpdate;
-use crate::model::{
+use stead_model::allocation::AllocDeploymentStatus;
+use stead_model::deployment::DeploymentState;
+use stead_model::plan::DeploymentStatusUpdate;
+use stead_model::{
     AllocId, Allocation, Deployment, DeploymentId, DeploymentStatus, Evaluation, Index, Job, Nanos,
 };
-use crate::state::command::{Intent, Refusal, Reply};
 
 use super::transaction::Transaction;
 use super::{evaluation, job, status, version};
+use crate::command::{Intent, Refusal, Reply};
 
 /// Nomad's sentence for a deployment that simply goes on.
 const RUNNING: &str = "Deployment is running";

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::{EvalId, EvalStatus, Evaluation, Index};
+use stead_model::{EvalId, EvalStatus, Evaluation, Index};
 
 use super::transaction::Transaction;
 use super::{status, summary};

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::model::job::JobSubmission;
-use crate::model::{EvalId, Evaluation, Index, Job, JobKey, JobStatus};
-use crate::state::command::{FirstPlan, Refusal, Reply};
-use crate::state::tables::parent_key;
+use stead_model::job::JobSubmission;
+use stead_model::{EvalId, Evaluation, Index, Job, JobKey, JobStatus};
 
 use super::transaction::Transaction;
 use super::{evaluation, periodic, plan, scale, status, summary, version};
+use crate::command::{FirstPlan, Refusal, Reply};
+use crate::tables::parent_key;
 
 /// Refuses when the job's specification is not at the index that was assumed. The texts are Nomad's, which
 /// clients match.

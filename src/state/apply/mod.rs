@@ -6,9 +6,9 @@
 
 mod acl;
 mod allocation;
-mod collect;
 mod deployment;
 mod evaluation;
+mod gc;
 mod job;
 mod node;
 mod periodic;
@@ -26,15 +26,14 @@ mod version;
 #[cfg(test)]
 mod tests;
 
+use stead_model::Index;
 #[cfg(test)]
-pub(super) use tests::random_log;
-
-use crate::model::Index;
+pub(crate) use tests::random_log;
+use transaction::Transaction;
 
 use super::command::{Command, Intent, Refusal, Reply};
 use super::event::{Change, StateEvent};
 use super::tables::State;
-use transaction::Transaction;
 
 /// What became of a command.
 #[derive(Debug, Clone, PartialEq)]
@@ -92,9 +91,9 @@ fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal
             Ok(Reply::Done)
         }
         Intent::Collect { evals, allocs, deployments, jobs, nodes } => {
-            collect::allocs(tx, allocs);
-            collect::evals(tx, evals);
-            collect::others(tx, deployments, jobs, nodes);
+            gc::allocs(tx, allocs);
+            gc::evals(tx, evals);
+            gc::others(tx, deployments, jobs, nodes);
             Ok(Reply::Done)
         }
         Intent::ApplyPlan { plan, preemption_evals, on_full } => {

@@ -1,11 +1,11 @@
 //! Nodes: registered, heard of, drained, made eligible.
 
-use crate::model::node::{DrainMetadata, Eligibility, NodeEvent};
-use crate::model::{Evaluation, Node, NodeId, NodeStatus, Timestamp};
-use crate::state::command::{Intent, NodeDrain, Refusal, Reply};
+use stead_model::node::{DrainMetadata, Eligibility, NodeEvent};
+use stead_model::{Evaluation, Node, NodeId, NodeStatus, Timestamp};
 
 use super::transaction::Transaction;
 use super::{evaluation, row};
+use crate::command::{Intent, NodeDrain, Refusal, Reply};
 
 pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal> {
     let evals: &[Evaluation] = match intent {

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::json;
-
-use crate::model::{Job, JobKey};
-use crate::state::command::RowTable;
-use crate::state::key::job_row_key;
-use crate::state::row::Row;
+use stead_model::{Job, JobKey};
 
 use super::transaction::Transaction;
+use crate::command::RowTable;
+use crate::key::job_row_key;
+use crate::row::Row;
 
 /// Takes note of a launch when `child` is one.
 pub(super) fn record(tx: &mut Transaction<'_>, parent: &JobKey, child: &Job) {

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::model::hash::HashSet;
-use crate::model::node::Eligibility;
-use crate::model::usage::Capacity;
-use crate::model::{
+use stead_model::hash::HashSet;
+use stead_model::node::Eligibility;
+use stead_model::usage::Capacity;
+use stead_model::{
     AllocId, Allocation, ClientStatus, DesiredStatus, Job, JobKey, Node, NodeId, NodeStatus, Plan,
     PlanResult,
 };
-use crate::state::command::FirstPlan;
-use crate::state::tables::State;
 
 use super::transaction::Transaction;
 use super::{deployment, evaluation, status, summary};
+use crate::command::FirstPlan;
+use crate::tables::State;
 
 /// Carries out `plan` as far as it holds.
 pub(super) fn apply(tx: &mut Transaction<'_>, plan: &Plan) -> Arc<PlanResult> {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::model::{Allocation, Node, NodeStatus};
-use crate::state::command::{Refusal, Reply, RowTable};
-use crate::state::key::Table;
-use crate::state::restoration::{Part, Restoration};
-use crate::state::tables::State;
+use stead_model::{Allocation, Node, NodeStatus};
 
 use super::row::ensure_pool;
 use super::transaction::Transaction;
+use crate::command::{Refusal, Reply, RowTable};
+use crate::key::Table;
+use crate::restore::{Part, Restoration};
+use crate::tables::State;
 
 pub(super) fn carry_out(tx: &mut Transaction<'_>, step: &Restoration) -> Result<Reply, Refusal> {
     match step {

@@ -1,10 +1,10 @@
 //! Root keys: made, made active, removed. `model::root_key` draws their states.
 
-use crate::model::root_key::Rotation;
-use crate::model::{KeyId, RootKey, RootKeyState, Timestamp};
-use crate::state::command::{Refusal, Reply};
+use stead_model::root_key::Rotation;
+use stead_model::{KeyId, RootKey, RootKeyState, Timestamp};
 
 use super::transaction::Transaction;
+use crate::command::{Refusal, Reply};
 
 /// Adds a key.
 pub(super) fn rotate(tx: &mut Transaction<'_>, key: &RootKey, rotation: Rotation) -> Reply {

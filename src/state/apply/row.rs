@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-
-use crate::model::Index;
-use crate::state::command::{Refusal, Reply, RowTable};
-use crate::state::row::Row;
+use stead_model::Index;
 
 use super::transaction::Transaction;
+use crate::command::{Refusal, Reply, RowTable};
+use crate::row::Row;
 
 /// Writes a row, unless it is not at the index that was assumed.
 pub(super) fn put(

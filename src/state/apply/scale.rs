@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
-
-use crate::model::group::ScalingPolicy;
-use crate::model::{Evaluation, Job, JobKey};
-use crate::state::command::{Refusal, Reply, RowTable};
-use crate::state::key::job_row_key;
-use crate::state::row::Row;
+use stead_model::group::ScalingPolicy;
+use stead_model::{Evaluation, Job, JobKey};
 
 use super::transaction::Transaction;
 use super::{deployment, evaluation, job, status};
+use crate::command::{Refusal, Reply, RowTable};
+use crate::key::job_row_key;
+use crate::row::Row;
 
 /// How many scaling events of a group are kept.
 const KEPT_EVENTS: usize = 20;

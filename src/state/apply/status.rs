@@ -1,10 +1,10 @@
 //! A job's status, derived from its allocations, deployments and evaluations.
 
-use crate::model::{Job, JobKey, JobStatus, JobType};
-use crate::state::tables::{State, parent_key};
+use stead_model::{Job, JobKey, JobStatus, JobType};
 
 use super::summary;
 use super::transaction::Transaction;
+use crate::tables::{State, parent_key};
 
 /// Derives the status of a job again and writes it when it changed.
 pub(super) fn refresh(tx: &mut Transaction<'_>, key: &JobKey) {

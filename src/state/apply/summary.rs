@@ -3,12 +3,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::model::job::{ChildrenSummary, GroupSummary, JobSummary};
-use crate::model::{Allocation, ClientStatus, Evaluation, Job, JobKey, JobStatus};
-
-use crate::state::command::Reply;
+use stead_model::job::{ChildrenSummary, GroupSummary, JobSummary};
+use stead_model::{Allocation, ClientStatus, Evaluation, Job, JobKey, JobStatus};
 
 use super::transaction::Transaction;
+use crate::command::Reply;
 
 /// Makes a summary for a job, or adds the groups that are new. Groups that are gone keep their counts.
 pub(super) fn ensure(tx: &mut Transaction<'_>, job: &Job) {

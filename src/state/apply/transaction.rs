@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use crate::model::acl::{AclPolicy, AclRole, AclToken};
-use crate::model::hash::HashSet;
-use crate::model::job::{JobSubmission, JobSummary};
-use crate::model::{
+use stead_model::acl::{AclPolicy, AclRole, AclToken};
+use stead_model::hash::HashSet;
+use stead_model::job::{JobSubmission, JobSummary};
+use stead_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, Index, Job, JobKey, KeyId,
     Node, NodeId, RootKey, SealedVariable, ServiceRegistration, Timestamp, VariableKey,
 };
-use crate::state::command::RowTable;
-use crate::state::event::{Change, Object};
-use crate::state::key::{RowKey, VersionKey};
-use crate::state::restoration::Part;
-use crate::state::row::Row;
-use crate::state::tables::{State, version_key};
+
+use crate::command::RowTable;
+use crate::event::{Change, Object};
+use crate::key::{RowKey, VersionKey};
+use crate::restore::Part;
+use crate::row::Row;
+use crate::tables::{State, version_key};
 
 /// Every `put_` stamps the row's modify index; every change is noted.
 pub(super) struct Transaction<'a> {

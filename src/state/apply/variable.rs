@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::model::{
+use stead_model::{
     Index, RootKeyState, Sealed, SealedVariable, VariableKey, VariableLock, VariableMetadata,
 };
-use crate::state::command::{LockOperation, Refusal, Reply, SealedAgain};
 
 use super::root_key;
 use super::transaction::Transaction;
+use crate::command::{LockOperation, Refusal, Reply, SealedAgain};
 
 /// Writes a variable, if it is at the index that was assumed and its lock is the writer's.
 pub(super) fn put(

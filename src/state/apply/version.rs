@@ -3,14 +3,14 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::model::job::JobVersionTag;
-use crate::model::{Index, Job, JobKey};
-use crate::state::command::{Refusal, Reply};
-use crate::state::key::VersionKey;
-use crate::state::tables::version_key;
+use stead_model::job::JobVersionTag;
+use stead_model::{Index, Job, JobKey};
 
 use super::job::existing;
 use super::transaction::Transaction;
+use crate::command::{Refusal, Reply};
+use crate::key::VersionKey;
+use crate::tables::version_key;
 
 /// How many versions of a job are kept at least.
 pub(super) const KEPT: usize = 6;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{Call, Function, Outcome, fixed};
-use crate::template::go::{Fuel, Key, List, Map, Type, Type::Any, Value};
+use crate::go::Type::{self, Any};
+use crate::go::{Fuel, Key, List, Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["in"], &[Any, Any], |call| {

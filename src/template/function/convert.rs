@@ -1,7 +1,8 @@
 //! ◆ Text to values and back.
 
 use super::{Call, Function, Outcome, fixed, json, made, toml, yaml};
-use crate::template::go::{Map, Type::Any, Type::Text, Value, parse_float, parse_int, parse_uint};
+use crate::go::Type::{Any, Text};
+use crate::go::{Map, Value, parse_float, parse_int, parse_uint};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["parseBool"], &[Text], |call| {

@@ -9,7 +9,7 @@ use md5::Md5;
 use sha2::{Digest as _, Sha256};
 
 use super::{Function, fixed, made};
-use crate::template::go::Type::Text;
+use crate::go::Type::Text;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["base64Encode"], &[Text], |call| made(BASE64_STANDARD.encode(call.bytes(0)))),

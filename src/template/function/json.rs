@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::{Number, Value as Json};
 
 use super::check_length;
-use crate::template::go::{Key, List, Map, Type, Value, format_float, print};
+use crate::go::{Key, List, Map, Type, Value, format_float, print};
 
 /// How JSON is written.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +40,7 @@ fn float(number: &Number) -> Value {
 }
 
 /// A value whose type is known: whole numbers are whole.
-pub(in crate::template) fn typed(json: Json) -> Result<Value, String> {
+pub(crate) fn typed(json: Json) -> Result<Value, String> {
     value(json, |number| match (number.as_i64(), number.as_u64()) {
         (Some(whole), _) => Value::Int(whole),
         (None, Some(large)) => Value::Uint64(large),

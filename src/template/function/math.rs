@@ -1,7 +1,8 @@
 //! ◆ Sums and counts. The second argument is what the first is applied to: `subtract 1 5` is 4.
 
 use super::{Call, Function, MAX_ITEMS, Outcome, fixed, open};
-use crate::template::go::{List, Type, Type::Any, Value, parse_int};
+use crate::go::Type::{self, Any};
+use crate::go::{List, Value, parse_int};
 
 const TWO: &[Type] = &[Any, Any];
 

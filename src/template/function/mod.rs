@@ -4,34 +4,34 @@
 //! repeats no other value: values may be secrets.
 
 mod collection;
+mod consul_vault;
 mod convert;
 mod encoding;
-pub(super) mod json;
+mod env_file;
+pub(crate) mod json;
 mod math;
-mod moment;
-mod pattern;
-mod provider;
+mod regex;
 mod scratch;
 mod service;
-pub(super) mod sockaddr;
-mod source;
+pub(crate) mod sockaddr;
 mod spew;
 mod sprig;
 mod text;
+mod time;
 mod toml;
 mod variable;
 mod yaml;
 
 use std::collections::BTreeMap;
 
-use regex::Regex;
+use ::regex::Regex;
 use sha2::{Digest as _, Sha256};
+use stead_model::{Timestamp, glob};
 
+use super::data_source::{Answer, Known};
 use super::dependency::{Dependency, Reads, Standing};
 use super::go::{Fuel, Library, Map, Signature, Type, Value};
-use super::known::{Answer, Known};
 use super::{Settings, SideFile};
-use crate::model::{Timestamp, glob};
 
 /// Most items of a list that a function counts out.
 const MAX_ITEMS: i64 = 1_000_000;
@@ -60,20 +60,20 @@ const fn open(
 }
 
 const TABLES: &[&[Function]] = &[
-    source::FUNCTIONS,
+    env_file::FUNCTIONS,
     service::FUNCTIONS,
     sockaddr::FUNCTIONS,
     variable::FUNCTIONS,
     text::FUNCTIONS,
-    pattern::FUNCTIONS,
+    regex::FUNCTIONS,
     convert::FUNCTIONS,
     encoding::FUNCTIONS,
     math::FUNCTIONS,
     collection::FUNCTIONS,
-    moment::FUNCTIONS,
+    time::FUNCTIONS,
     scratch::FUNCTIONS,
     spew::FUNCTIONS,
-    provider::FUNCTIONS,
+    consul_vault::FUNCTIONS,
 ];
 
 fn find(name: &str) -> Option<&'static Function> {
@@ -85,7 +85,7 @@ fn find(name: &str) -> Option<&'static Function> {
 }
 
 /// The functions for one rendering, with what they read and keep.
-pub(super) struct Functions<'k> {
+pub(crate) struct Functions<'k> {
     settings: &'k Settings,
     known: &'k dyn Known,
     pub reads: Reads,
@@ -101,7 +101,7 @@ pub(super) struct Functions<'k> {
 }
 
 impl<'k> Functions<'k> {
-    pub(super) fn new(settings: &'k Settings, known: &'k dyn Known) -> Self {
+    pub(crate) fn new(settings: &'k Settings, known: &'k dyn Known) -> Self {
         let scratch = Map::new(&Type::Text, &Type::Any);
         Self {
             settings,
@@ -122,7 +122,7 @@ impl<'k> Functions<'k> {
     }
 
     /// Whether the settings refuse a function.
-    pub(super) fn is_denied(&self, name: &str) -> bool {
+    pub(crate) fn is_denied(&self, name: &str) -> bool {
         self.settings.denied.iter().any(|pattern| glob::fits(pattern, name))
     }
 

@@ -1,7 +1,7 @@
 //! ◆ `scratch`: values that a template keeps for its later parts.
 
 use super::{Function, Outcome, fixed};
-use crate::template::go::{Key, List, Map, Object, Type, Value};
+use crate::go::{Key, List, Map, Object, Type, Value};
 
 pub(super) const FUNCTIONS: &[Function] =
     &[fixed(&["scratch"], &[], |call| Ok(Value::object(Scratch(call.functions.scratch.clone()))))];

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use stead_model::ServiceRegistration;
+
 use super::{Call, Function, Outcome, open};
-use crate::model::ServiceRegistration;
-use crate::template::dependency::Dependency;
-use crate::template::go::{List, Object, Type, Type::Any, Value};
+use crate::dependency::Dependency;
+use crate::go::Type::{self, Any};
+use crate::go::{List, Object, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     open(&["nomadService"], &[], Any, |call| match call.values {

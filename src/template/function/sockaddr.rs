@@ -3,13 +3,13 @@
 
 use std::net::IpAddr;
 
-use super::{Function, Outcome, joined, made, open, pattern};
-use crate::template::dependency::Dependency;
-use crate::template::go::{
-    Fuel, Library, Limits, List, Object, Options, Signature, Template, TemplateError, Type,
-    Type::Int, Type::Text, Value,
+use super::{Function, Outcome, joined, made, open, regex};
+use crate::data_source::InterfaceAddress;
+use crate::dependency::Dependency;
+use crate::go::Type::{self, Int, Text};
+use crate::go::{
+    Fuel, Library, Limits, List, Object, Options, Signature, Template, TemplateError, Value,
 };
-use crate::template::known::InterfaceAddress;
 
 const ADDRESSES: Type = Type::List(&Type::Object("sockaddr.IfAddr"));
 
@@ -28,7 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[open(&["sockaddr"], &[], Text, |call
 })];
 
 /// What a template writes that may ask for `known` addresses and nothing else.
-pub(in crate::template) fn find(
+pub(crate) fn find(
     name: &str,
     text: &str,
     known: Vec<InterfaceAddress>,
@@ -213,7 +213,7 @@ fn filter(values: &[Value], keeps: bool) -> Outcome {
     const FLAGS: [&str; 5] = ["up", "loopback", "broadcast", "multicast", "pointToPoint"];
     let (name, wanted) = (text(&values[0]), text(&values[1]));
     let is_word = matches!(name.as_str(), "type" | "flags");
-    let pattern = pattern::read(&wanted)?;
+    let pattern = regex::read(&wanted)?;
     if name == "flags"
         && let Some(odd) = wanted.split('|').find(|flag| !FLAGS.contains(flag))
     {

@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use super::{Function, check_length, made, open};
-use crate::template::go::{Type::Any, Type::Text, Value, print, quote};
+use crate::go::Type::{Any, Text};
+use crate::go::{Value, print, quote};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     open(&["spew_dump", "spew_sdump"], &[], Any, |call| {

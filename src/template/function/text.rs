@@ -3,7 +3,8 @@
 use unicode_segmentation::UnicodeSegmentation as _;
 
 use super::{Call, Function, Outcome, check_length, few, fixed, joined, made};
-use crate::template::go::{Key, Map, Type, Type::Int, Type::Text, Value};
+use crate::go::Type::{self, Int, Text};
+use crate::go::{Key, Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["toLower"], &[Text], |call| made(call.text(0)?.to_lowercase())),

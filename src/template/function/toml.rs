@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::check_length;
-use crate::template::go::{Key, Map, Type, Value, format_float, print};
+use crate::go::{Key, Map, Type, Value, format_float, print};
 
 /// A value as TOML: a map as a document, anything else as it would stand behind a key.
 pub(super) fn encode(value: &Value) -> Result<String, String> {

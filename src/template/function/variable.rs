@@ -2,13 +2,15 @@
 
 use std::rc::Rc;
 
-use super::moment::Moment;
+use stead_model::{Variable, VariableMetadata};
+
 use super::service::field;
+use super::time::Moment;
 use super::{Call, Function, Outcome, fixed, open};
-use crate::model::{Variable, VariableMetadata};
-use crate::template::dependency::{Dependency, Place, Standing};
-use crate::template::go::{Key, List, Map, Object, Type, Type::Any, Type::Text, Value};
-use crate::template::known::Answer;
+use crate::data_source::Answer;
+use crate::dependency::{Dependency, Place, Standing};
+use crate::go::Type::{self, Any, Text};
+use crate::go::{Key, List, Map, Object, Value};
 
 const ITEM: Type = Type::Object("dependency.NomadVarItem");
 const TUPLE: Type = Type::Object("dependency.NomadVarItemTuple");

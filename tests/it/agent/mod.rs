@@ -1,16 +1,16 @@
 //! Agents of one role each, on machines of their own: the real binary in network namespaces on one wire, with
 //! certificates of an authority that the test makes.
 
-mod away;
+mod acl_forwarding;
+mod client_join;
 mod cluster;
-mod everywhere;
-mod grown;
-mod guarded;
-mod joined;
-mod lost;
-mod names;
-mod put_back;
-mod refused;
-mod tokens;
-mod troubled;
-mod world;
+mod disk_rollback;
+mod dns;
+mod forwarding;
+mod harness;
+mod join_tokens;
+mod mtls_rejection;
+mod node_down;
+mod quorum_loss;
+mod resize;
+mod server_health;

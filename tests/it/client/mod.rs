@@ -1,8 +1,8 @@
 //! The node, with servers made of memory.
 
-mod asks;
+mod alloc_lifecycle;
+mod endpoint;
 mod recovery;
-mod runs;
 mod support;
 mod templates;
 mod workloads;

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use serde_json::json;
-use stead::model::policy::RestartPolicy;
-use stead::model::{ClientStatus, JobType, Nanos, Task};
-use stead::sys::clock;
+use stead_model::policy::RestartPolicy;
+use stead_model::{ClientStatus, JobType, Nanos, Task};
+use stead_sys::clock;
 
 use super::support::{NodeUnderTest, Place, Servers, alloc, events, mock, script};
 

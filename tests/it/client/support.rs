@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::json;
-use stead::client::alloc::dir::AllocDir;
-use stead::client::upstream::{Asker, Question, Told};
-use stead::client::{
+use stead_client::alloc::dir::AllocDir;
+use stead_client::upstream::{Asker, Question, Told};
+use stead_client::{
     ClientConfig, Desired, Lease, Local, Parts, Prepared, Running, Upstream, UpstreamError,
 };
-use stead::driver::{Drivers, Settings, StoredHandle};
-use stead::model::{
+use stead_driver::{Drivers, Settings, StoredHandle};
+use stead_model::{
     AllocId, Allocation, ClientStatus, DesiredStatus, Index, Job, JobType, Nanos, Node, NodeId,
     Task, TaskGroup,
 };
-use stead::sys::tasks::Stop;
+use stead_sys::tasks::Stop;
 use tokio::sync::watch;
 
 /// What the servers know.

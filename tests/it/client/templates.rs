@@ -4,11 +4,11 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use stead::client::ClientConfig;
-use stead::client::upstream::{Asker, Question, Told};
-use stead::model::policy::RestartPolicy;
-use stead::model::task::{ChangeScript, Template};
-use stead::model::{
+use stead_client::ClientConfig;
+use stead_client::upstream::{Asker, Question, Told};
+use stead_model::policy::RestartPolicy;
+use stead_model::task::{ChangeScript, Template};
+use stead_model::{
     Allocation, ClientStatus, Items, JobType, Nanos, ServiceKey, ServiceRegistration, Task,
     Variable, VariableKey, VariableMetadata,
 };
@@ -50,7 +50,7 @@ fn task_dir(dir: &Path) -> PathBuf {
 
 async fn until_seen(dir: &Path, wanted: &str) {
     let seen = task_dir(dir).join("seen");
-    super::runs::until(&format!("it sees {wanted:?}"), || {
+    super::alloc_lifecycle::until(&format!("it sees {wanted:?}"), || {
         std::fs::read_to_string(&seen).is_ok_and(|text| text == wanted)
     })
     .await;
@@ -186,7 +186,7 @@ async fn a_task_that_a_new_agent_starts_again_has_what_is_new() {
     node.shutdown().await;
     let end = task_dir(dir.path()).join("end");
     std::fs::write(&end, "").unwrap();
-    super::runs::until("the task has ended", || !end.exists()).await;
+    super::alloc_lifecycle::until("the task has ended", || !end.exists()).await;
     servers.tell(&question(), value("two"));
     let node = NodeUnderTest::start(&dir, &servers).await;
     until_seen(dir.path(), "one\ntwo\n").await;
@@ -273,7 +273,7 @@ async fn an_instance_ends_when_the_tasks_that_are_sent_to_it_know() {
     let instance = "7d1b4b0e-3c52-4c0e-9d3f-3f1f6f0c8e55";
     let mut server = alloc(instance, JobType::Service, vec![script("main", "sleep 1000")]);
     let job = Arc::make_mut(server.job.as_mut().unwrap());
-    job.task_groups[0].services.push(stead::model::Service {
+    job.task_groups[0].services.push(stead_model::Service {
         name: "app".to_owned(),
         provider: "nomad".to_owned(),
         port_label: "8080".to_owned(),

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use stead::client::upstream::{Asker, Question, Told};
-use stead::model::task::WorkloadIdentity;
-use stead::model::{
+use stead_client::upstream::{Asker, Question, Told};
+use stead_model::jwt::{Algorithm, Claims};
+use stead_model::task::WorkloadIdentity;
+use stead_model::{
     ClientStatus, Items, JobType, Nanos, RootKey, Task, Timestamp, Variable, VariableKey,
 };
-use stead::secrets::token::{Algorithm, Claims};
-use stead::secrets::{KeyEncryptionKey, Keyring};
-use stead::sys::clock::unix_nanos;
+use stead_server::secrets::{KeyEncryptionKey, Keyring};
+use stead_sys::clock::unix_nanos;
 
 use super::support::{NodeUnderTest, Place, Servers, alloc, events, script};
 
@@ -58,7 +58,7 @@ fn with_identity() -> Task {
 async fn until_written(dir: &Place, wanted: &str) {
     let file = dir.path().join("alloc").join(ID).join("main/local/seen");
     let is_there = || std::fs::read_to_string(&file).is_ok_and(|text| text == wanted);
-    super::runs::until(&format!("it writes {wanted:?}"), is_there).await;
+    super::alloc_lifecycle::until(&format!("it writes {wanted:?}"), is_there).await;
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn a_task_keeps_its_token_as_long_as_that_is_good() {
     node.shutdown().await;
     let node = NodeUnderTest::start(&dir, &servers).await;
     node.client.restart(ID, None).await.unwrap();
-    let again = |alloc: &stead::model::Allocation| {
+    let again = |alloc: &stead_model::Allocation| {
         alloc.task_states["main"].restarts == 1
             && events(alloc, "main").last().unwrap() == "Started"
     };
@@ -111,7 +111,7 @@ async fn a_task_waits_for_its_secrets_and_gets_them_in_its_environment_only() {
     let text = "echo $PASSWORD '${secret.db.password}' > local/seen; sleep 1000";
     servers.place(alloc(ID, JobType::Service, vec![task(text, "<${secret.db.password}>")]));
     let missing = "Missing: variable default/nomad/jobs/web";
-    let waits = |alloc: &stead::model::Allocation| {
+    let waits = |alloc: &stead_model::Allocation| {
         let events = alloc.task_states.get("main").map(|state| &state.events);
         events.into_iter().flatten().any(|event| event.display_message == missing)
     };

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::json;
-use stead::driver::{Settings, TaskContext};
+use stead_driver::{Settings, TaskContext};
 
 use super::support::{Box_, may_run, within};
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileTypeExt as _;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::{Value, json};
-use stead::driver::{Resources, Settings, TaskContext, TaskHandle};
+use stead_driver::{Resources, Settings, TaskContext, TaskHandle};
 
 use super::exec_session::{collect, request};
 use super::support::{Box_, image, is_running, may_run, until, within};
@@ -259,7 +259,7 @@ async fn commands_run_inside_with_and_without_a_terminal() {
     let mut asked =
         request(&["sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x; echo err >&2"]);
     asked.tty = true;
-    asked.size = Some(stead::driver::TerminalSize { width: 90, height: 20 });
+    asked.size = Some(stead_driver::TerminalSize { width: 90, height: 20 });
     let mut session = within(task.exec(&asked)).await.unwrap();
     session.input.write(b"word\n").await.unwrap();
     let (out, _, code) = collect(&mut session).await;

@@ -1,6 +1,6 @@
 //! Commands run inside tasks, with and without a terminal.
 
-use stead::driver::{ExecEvent, ExecRequest, ExecSession, TaskHandle, TerminalSize};
+use stead_driver::{ExecEvent, ExecRequest, ExecSession, TaskHandle, TerminalSize};
 
 use super::support::{Box_, may_run, until, within};
 

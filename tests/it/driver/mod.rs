@@ -12,5 +12,5 @@ mod container;
 mod exec_session;
 mod mock;
 mod raw_exec;
+mod start_errors;
 mod support;
-mod unfit;

@@ -4,7 +4,7 @@ use std::fs;
 
 use nix::sys::signal::{SigHandler, Signal, signal};
 use serde_json::json;
-use stead::driver::{LogPolicy, Resources, StoredHandle, TaskHandle};
+use stead_driver::{LogPolicy, Resources, StoredHandle, TaskHandle};
 
 use super::support::{Box_, is_running, may_run, until, within};
 

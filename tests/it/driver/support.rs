@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use stead::driver::{
+use stead_driver::{
     Driver, Drivers, EtcFiles, LogPolicy, Resources, Settings, TaskConfig, TaskContext, TaskDirs,
     TaskHandle,
 };
@@ -20,7 +20,7 @@ pub(crate) fn may_run(test: &str) -> bool {
         eprintln!("skipped: {test} needs root");
         return false;
     }
-    stead::driver::become_subreaper().unwrap();
+    stead_driver::become_subreaper().unwrap();
     true
 }
 
@@ -102,7 +102,7 @@ impl Box_ {
         driver: &str,
         config: Value,
         context: TaskContext,
-    ) -> Result<TaskHandle, stead::driver::DriverError> {
+    ) -> Result<TaskHandle, stead_driver::DriverError> {
         let driver = self.driver(driver);
         let plan = driver.plan(&TaskConfig { config: object(config) })?;
         within(driver.start(plan, context)).await
@@ -232,7 +232,7 @@ pub(crate) fn is_running(pid: i32) -> bool {
 }
 
 /// An image of two layers: a static busybox under all its names, and a few files over it.
-pub(crate) fn image(place: &Box_) -> stead::driver::ImageRoot {
+pub(crate) fn image(place: &Box_) -> stead_driver::ImageRoot {
     let base = place.path("layers/base");
     drop(fs::remove_dir_all(place.path("layers")));
     for dir in ["bin", "etc", "tmp", "srv"] {
@@ -255,11 +255,11 @@ pub(crate) fn image(place: &Box_) -> stead::driver::ImageRoot {
     let top = place.path("layers/top");
     fs::create_dir_all(top.join("srv")).unwrap();
     fs::write(top.join("srv/file"), "top\n").unwrap();
-    stead::driver::ImageRoot {
+    stead_driver::ImageRoot {
         layers: vec![base, top],
         env: vec!["FROM_IMAGE=yes".to_owned()],
         cmd: vec!["sh".to_owned(), "-c".to_owned(), "echo default".to_owned()],
         work_dir: "/srv/made".to_owned(),
-        ..stead::driver::ImageRoot::default()
+        ..stead_driver::ImageRoot::default()
     }
 }

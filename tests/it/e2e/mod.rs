@@ -2,26 +2,26 @@
 //! As root: containers, namespaces and cgroups are real.
 
 mod acl;
-mod admitted;
-mod again;
+mod admission;
 mod artifacts;
+mod cleanup;
 mod clients;
 mod conformance;
+mod error_messages;
 mod examples;
+mod exec;
 mod first_job;
-pub(crate) mod full;
 mod https;
 mod jobs;
 mod killed;
-mod leaving;
-mod monitored;
+mod prometheus;
 mod recovery;
+mod rerun;
+pub(crate) mod resource_exhaustion;
 mod services;
-mod sessions;
 mod setup;
 mod snapshots;
 mod templates;
-mod told;
 mod traffic;
 mod upgraded;
 mod variables;

@@ -6,7 +6,7 @@ use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::leaving::runtime_dir;
+use super::cleanup::runtime_dir;
 use super::{Agent, eventually, is_root};
 
 const LONG: &str = r#"

@@ -6,12 +6,12 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::StreamExt as _;
 use serde_json::{Value, json};
-use stead::http::{Acl, Context, router};
-use stead::model::{Job, JobType};
+use stead_http::{Acl, Context, router};
+use stead_model::{Job, JobType};
 use tower::ServiceExt as _;
 
 use super::{Alone, Reply, ask_of};
-use crate::server::crowd::{Crowd, job};
+use crate::server::harness::{Crowd, job};
 
 struct Guarded {
     crowd: Crowd,

@@ -6,9 +6,9 @@ use axum::body::{Body, BodyDataStream};
 use axum::http::Request;
 use futures::StreamExt as _;
 use serde_json::Value;
-use stead::http::{Context, router};
-use stead::model::{Node, Timestamp};
-use stead::state::{Command, EventBatch, Intent, State, Watch, apply};
+use stead_http::{Context, router};
+use stead_model::{Node, Timestamp};
+use stead_state::{Command, EventBatch, Intent, State, Watch, apply};
 use tower::ServiceExt as _;
 
 use super::{Alone, ask};

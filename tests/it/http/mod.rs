@@ -10,11 +10,11 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use serde_json::{Value, json};
-use stead::http::{Contact, Context, Facts, router};
-use stead::scheduler::input::Algorithm;
+use stead_http::{Contact, Context, Facts, router};
+use stead_scheduler::input::Algorithm;
 use tower::ServiceExt as _;
 
-use crate::server::crowd::Crowd;
+use crate::server::harness::Crowd;
 
 struct Alone;
 

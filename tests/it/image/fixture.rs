@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
-use stead::image::{
+use stead_image::{
     Image, ImageError, Progress, PullPolicy, RegistryConfig, Request, Store, StoreConfig,
 };
-use stead::sys::command::command;
+use stead_sys::command::command;
 
 use crate::e2e::eventually;
 
@@ -261,9 +261,9 @@ pub(super) async fn ensure(
 
 /// Waits until `condition` holds, at most ten seconds.
 pub(super) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = stead::sys::clock::monotonic() + std::time::Duration::from_secs(10);
+    let deadline = stead_sys::clock::monotonic() + std::time::Duration::from_secs(10);
     while !condition() {
-        assert!(stead::sys::clock::monotonic() < deadline, "{what}: not within ten seconds");
+        assert!(stead_sys::clock::monotonic() < deadline, "{what}: not within ten seconds");
         std::thread::yield_now();
         std::thread::park_timeout(std::time::Duration::from_millis(5));
     }

@@ -3,9 +3,9 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
-use stead::image::{Progress, PullPolicy, Reference};
-use stead::sys::command::command;
-use stead::sys::report::{Kind, chain};
+use stead_image::{Progress, PullPolicy, Reference};
+use stead_sys::command::command;
+use stead_sys::error::{Kind, chain};
 
 use super::fixture::{
     Built, Compression, Layer, Place, busybox_with, ensure, is_root, runtime, skopeo,

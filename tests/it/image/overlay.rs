@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use stead::image::{PullPolicy, overlay};
-use stead::sys::command::command;
-use stead::sys::report::chain;
+use stead_image::{PullPolicy, overlay};
+use stead_sys::command::command;
+use stead_sys::error::chain;
 
 use super::fixture::{Built, Compression, Layer, Place, busybox, ensure, is_root, runtime};
 

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use stead::image::{
+use stead_image::{
     Auth, Digest, Event, ImageError, LayerError, Progress, PullPolicy, Reference, RegistryConfig,
     RegistryError, Request,
 };
-use stead::sys::command::command;
-use stead::sys::report::{Kind, chain};
-use stead::sys::web::Way;
+use stead_sys::command::command;
+use stead_sys::error::{Kind, chain};
+use stead_sys::http_client::Way;
 use tokio::sync::Notify;
 
 use super::fake::{Answer, Fake, blob_path};
@@ -341,8 +341,8 @@ fn a_pull_for_the_parent_to_kill() {
     runtime().block_on(async {
         let registry =
             RegistryConfig { insecure: vec![host.to_owned()], ..RegistryConfig::default() };
-        let config = stead::image::StoreConfig { registry, ..stead::image::StoreConfig::default() };
-        let store = stead::image::Store::open(Path::new(&dir), config).unwrap();
+        let config = stead_image::StoreConfig { registry, ..stead_image::StoreConfig::default() };
+        let store = stead_image::Store::open(Path::new(&dir), config).unwrap();
         drop(ensure(&store, &format!("{host}/app:1"), PullPolicy::IfNotPresent).await);
     });
 }

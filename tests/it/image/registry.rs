@@ -4,9 +4,9 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::process::Child;
 
-use stead::image::{Auth, Progress, PullPolicy, Reference, RegistryConfig, Request};
-use stead::sys::command::command;
-use stead::sys::report::{Kind, chain};
+use stead_image::{Auth, Progress, PullPolicy, Reference, RegistryConfig, Request};
+use stead_sys::command::command;
+use stead_sys::error::{Kind, chain};
 
 use super::fixture::{
     Built, Compression, Layer, Place, busybox, digest, ensure, is_root, runtime, skopeo, wait_until,

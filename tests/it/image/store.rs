@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
-use stead::image::{Image, ImageError, Progress, PullPolicy, Reference, Store};
-use stead::sys::report::{Kind, chain};
+use stead_image::{Image, ImageError, Progress, PullPolicy, Reference, Store};
+use stead_sys::error::{Kind, chain};
 
 use super::fixture::{Blob, Built, Compression, Layer, Place, ensure, is_root, runtime};
 
@@ -134,7 +134,7 @@ fn a_store_is_the_same_after_it_is_opened_again() {
             .map(|image| (image.id, image.references, image.size))
             .collect();
         let busy =
-            Store::open(&place.path("store"), stead::image::StoreConfig::default()).unwrap_err();
+            Store::open(&place.path("store"), stead_image::StoreConfig::default()).unwrap_err();
         assert!(matches!(busy, ImageError::Locked { .. }), "{}", chain(&busy));
         let id = first.id;
         drop(first);

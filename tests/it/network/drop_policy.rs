@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use stead::network::Reach;
+use stead_network::Reach;
 
-use super::world::{
+use super::harness::{
     CLIENT, CLIENT_V6, HOST, HOST_V6, World, blocking, bridge, inside, port, within,
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::world::{CLIENT, HOST, Namespace, World, blocking, bridge, inside, port, within};
+use super::harness::{CLIENT, HOST, Namespace, World, blocking, bridge, inside, port, within};
 
 /// How many lines our table has as `nft` lists it.
 fn rules(host: &Namespace) -> usize {

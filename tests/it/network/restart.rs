@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use stead::network::Network;
-use stead::sys::tasks::Stop;
+use stead_network::Network;
+use stead_sys::tasks::Stop;
 
-use super::world::{CLIENT, HOST, World, blocking, bridge, inside, port, within};
+use super::harness::{CLIENT, HOST, World, blocking, bridge, inside, port, within};
 
 #[test]
 fn a_running_allocation_keeps_its_network_and_is_adopted() {

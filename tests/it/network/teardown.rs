@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::world::{World, blocking, bridge, elapsed_ms, inside, port, within};
-use stead::sys::clock;
+use stead_sys::clock;
+
+use super::harness::{World, blocking, bridge, elapsed_ms, inside, port, within};
 
 /// Everything of the host that a setup could change.
 fn traces(world: &World) -> String {

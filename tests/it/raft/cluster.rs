@@ -1,7 +1,8 @@
 //! Three servers.
 
+use stead_raft::{MemberChange, ProposeError, Role};
+
 use super::*;
-use stead::raft::{MemberChange, ProposeError, Role};
 
 struct Three {
     dir: tempfile::TempDir,
@@ -121,9 +122,9 @@ async fn a_server_that_was_away_for_long_gets_a_snapshot() {
         });
         futures::future::join_all(writes).await;
     }
-    let deadline = stead::sys::clock::monotonic() + LONG;
+    let deadline = stead_sys::clock::monotonic() + LONG;
     while leader.stats().purged_index < 50 {
-        assert!(stead::sys::clock::monotonic() < deadline, "the log is not purged");
+        assert!(stead_sys::clock::monotonic() < deadline, "the log is not purged");
         put(&leader, "wait", 1).await;
     }
     let index = put(&leader, "last", 9).await;
@@ -153,13 +154,13 @@ async fn without_a_quorum_reads_go_on_and_writes_say_why() {
     assert!(reason.starts_with("2 of 3 voting servers must answer"), "{reason}");
     assert_eq!(value(&leader, "k"), Some(1));
     three.net.cut.lock().unwrap().clear();
-    let deadline = stead::sys::clock::monotonic() + LONG;
+    let deadline = stead_sys::clock::monotonic() + LONG;
     let leader = loop {
         let leader = three.leader().await;
         if leader.propose(row("k", 3)).await.is_ok() {
             break leader;
         }
-        assert!(stead::sys::clock::monotonic() < deadline, "nobody leads again");
+        assert!(stead_sys::clock::monotonic() < deadline, "nobody leads again");
     };
     assert_eq!(value(&leader, "k"), Some(3));
     three.stop().await;

@@ -43,7 +43,7 @@ impl Drop for Child {
 /// Lets a server write until it has acknowledged `rounds` more, and kills it. Gives the last round and index.
 fn write_and_kill(dir: &Path, rounds: usize) -> (u64, u64) {
     let this = std::env::current_exe().unwrap();
-    let child = stead::sys::command::command(this)
+    let child = stead_sys::command::command(this)
         .args(["--exact", "raft::killed::writes_until_it_is_killed", "--ignored", "--nocapture"])
         .env(DIRECTORY, dir)
         .stdout(Stdio::piped())

@@ -1,9 +1,9 @@
 //! Servers of a cluster in one process, over a network that can be cut.
 
-mod alone;
 mod cluster;
 mod killed;
 mod power;
+mod single_node;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,12 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::json;
-use stead::model::Index;
-use stead::raft::{
+use stead_model::Index;
+use stead_raft::{
     Bootstrap, Leadership, Member, RaftConfig, RaftHandle, Retention, RpcKind, Storage, Timing,
     Transport, TransportError, open,
 };
-use stead::state::{Intent, Reply, RowTable};
+use stead_state::{Intent, Reply, RowTable};
 
 /// How long a test waits for anything.
 const LONG: Duration = Duration::from_secs(20);

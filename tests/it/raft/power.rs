@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use stead::scheduler::seed::Sequence;
+use stead_scheduler::rng::Sequence;
 
 use super::killed::{DIRECTORY, ROUNDS};
 use super::*;
@@ -26,7 +26,7 @@ enum Event {
 /// Runs a server that writes, and gives what it did.
 fn record(dir: &Path) -> Vec<Event> {
     let (trace, files) = (dir.join("trace"), dir.join("recorded"));
-    let ran = stead::sys::command::command("strace")
+    let ran = stead_sys::command::command("strace")
         .args(["-f", "-y", "-xx", "-s", "100000000", "-o"])
         .arg(&trace)
         .args(["-e", "trace=write,pwrite64,ftruncate,fsync,fdatasync"])

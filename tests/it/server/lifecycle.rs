@@ -1,11 +1,11 @@
 //! From registering a job to its end.
 
 use futures::FutureExt as _;
-use stead::model::policy::{ParameterizedJobConfig, PeriodicConfig, ReschedulePolicy};
-use stead::model::*;
-use stead::server::{DeregisterJob, Dispatch, Failed, RegisterJob, ServerError};
+use stead_model::policy::{ParameterizedJobConfig, PeriodicConfig, ReschedulePolicy};
+use stead_model::*;
+use stead_server::{DeregisterJob, Dispatch, Failed, RegisterJob, ServerError};
 
-use super::crowd::{Crowd, changed, job, key, node, running};
+use super::harness::{Crowd, changed, job, key, node, running};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registered_job_is_evaluated_placed_and_runs() {
@@ -80,7 +80,7 @@ async fn a_stopped_job_stops_and_a_purged_one_is_gone() {
     crowd.register(job("web", JobType::Service, 2, 10)).await;
     crowd.until("two run", |state| running(state, "web") == 2).await;
     crowd.server.deregister_job(&key("web"), DeregisterJob::default()).await.unwrap();
-    let ended = |state: &stead::state::State| {
+    let ended = |state: &stead_state::State| {
         state.allocs_by_job(&key("web")).all(|a| a.client_status == ClientStatus::Complete)
     };
     let state = crowd.until("all have ended", ended).await;
@@ -110,7 +110,7 @@ async fn garbage_is_collected_on_demand() {
         .await;
     crowd.server.force_collect().await.unwrap();
     let state = crowd.server.state();
-    assert!(state.job(&key("sum")).is_none(), "{}", super::crowd::describe(&state));
+    assert!(state.job(&key("sum")).is_none(), "{}", super::harness::describe(&state));
     assert_eq!(state.allocs().count() + state.evals().count(), 0);
     crowd.shutdown().await;
 }
@@ -236,7 +236,7 @@ async fn the_clock_launches_a_periodic_job() {
     let parent = Job { periodic: Some(every_second), ..job("tick", JobType::Batch, 1, 10) };
     let done = crowd.register(parent).await;
     assert!(done.eval_id.is_empty(), "a periodic job itself is not placed");
-    let runs = |state: &stead::state::State| {
+    let runs = |state: &stead_state::State| {
         state.children(&key("tick")).any(|child| running(state, &child.id) == 1)
     };
     let state = crowd.until("a launch of it runs", runs).await;

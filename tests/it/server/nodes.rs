@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use stead::model::node::{DrainStrategy, Eligibility};
-use stead::model::*;
-use stead::raft::RaftConfig;
-use stead::server::ServerConfig;
-use stead::server::heartbeats::Pace;
+use stead_model::node::{DrainStrategy, Eligibility};
+use stead_model::*;
+use stead_raft::RaftConfig;
+use stead_server::ServerConfig;
+use stead_server::leader::heartbeat::Pace;
 
-use super::crowd::{Crowd, job, key, node, running};
+use super::harness::{Crowd, job, key, node, running};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_node_is_down_and_its_allocations_run_elsewhere() {
@@ -42,7 +42,7 @@ async fn a_silent_node_is_down_and_its_allocations_run_elsewhere() {
     });
     let state = tokio::select! { state = moved => state, () = beats => unreachable!() };
     let lost = state.allocs_by_node(&"a".into()).all(|a| a.client_status == ClientStatus::Lost);
-    assert!(lost, "{}", super::crowd::describe(&state));
+    assert!(lost, "{}", super::harness::describe(&state));
     // It is heard of again: ready, with nothing to run.
     crowd.server.heartbeat(&"a".into()).await.unwrap();
     crowd.until("it is ready", |s| s.node(&"a".into()).unwrap().status == NodeStatus::Ready).await;

@@ -1,11 +1,11 @@
 //! Deployments from end to end.
 
-use stead::model::*;
-use stead::server::RegisterJob;
+use stead_model::*;
+use stead_server::RegisterJob;
 
-use super::crowd::{Crowd, changed, job, key, node, rolling, running};
+use super::harness::{Crowd, changed, job, key, node, rolling, running};
 
-fn of_version(state: &stead::state::State, id: &str, version: u64) -> usize {
+fn of_version(state: &stead_state::State, id: &str, version: u64) -> usize {
     state
         .allocs_by_job(&key(id))
         .filter(|a| {
@@ -16,7 +16,7 @@ fn of_version(state: &stead::state::State, id: &str, version: u64) -> usize {
         .count()
 }
 
-fn latest(state: &stead::state::State, id: &str) -> Option<DeploymentStatus> {
+fn latest(state: &stead_state::State, id: &str) -> Option<DeploymentStatus> {
     state.latest_deployment(&key(id)).map(|deployment| deployment.status)
 }
 
@@ -40,7 +40,10 @@ async fn an_update_rolls_and_never_changes_more_than_it_may() {
         {
             break;
         }
-        tokio::time::timeout(super::crowd::LONG, follow.changed()).await.expect("in time").unwrap();
+        tokio::time::timeout(super::harness::LONG, follow.changed())
+            .await
+            .expect("in time")
+            .unwrap();
     }
     assert!(least >= 4, "only {least} ran at a time");
     assert!(crowd.server.state().job(&key("web")).unwrap().stable);

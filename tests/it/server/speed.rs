@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use stead::model::*;
+use stead_model::*;
 
-use super::crowd::{Crowd, job, key, node};
+use super::harness::{Crowd, job, key, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_jobs_are_registered_and_evaluated_soon() {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use stead::model::root_key::Rotation;
-use stead::model::{Items, KeyId, Nanos, RootKeyState, VariableKey};
-use stead::raft::{RaftConfig, Storage};
-use stead::secrets::{KeyEncryptionKey, Keyring};
-use stead::server::{Contested, PutVariable, Server, ServerConfig};
-use stead::state::State;
+use stead_model::root_key::Rotation;
+use stead_model::{Items, KeyId, Nanos, RootKeyState, VariableKey};
+use stead_raft::{RaftConfig, Storage};
+use stead_server::secrets::{KeyEncryptionKey, Keyring};
+use stead_server::{Contested, PutVariable, Server, ServerConfig};
+use stead_state::State;
 
-use super::crowd::Crowd;
+use super::harness::Crowd;
 
 fn items(value: &str) -> Items {
     Items([("key".to_owned(), value.to_owned())].into())
@@ -101,12 +101,12 @@ async fn a_prepublished_key_takes_over_at_its_time() {
     let crowd = Crowd::new().await;
     crowd.until("there is a first key", |state| state.active_root_key().is_some()).await;
     let soon = Duration::from_millis(50);
-    let at = stead::sys::clock::unix_nanos() + i64::try_from(soon.as_nanos()).unwrap();
-    let rotation = Rotation::Prepublish(stead::model::Timestamp(at));
+    let at = stead_sys::clock::unix_nanos() + i64::try_from(soon.as_nanos()).unwrap();
+    let rotation = Rotation::Prepublish(stead_model::Timestamp(at));
     let (_, key) = crowd.server.rotate_root_key(rotation).await.unwrap();
     assert_ne!(active(&crowd.server.state()), key.id);
     crowd.until("the next key is active", |state| active(state) == key.id).await;
-    assert!(stead::sys::clock::unix_nanos() >= at);
+    assert!(stead_sys::clock::unix_nanos() >= at);
     crowd.shutdown().await;
 }
 

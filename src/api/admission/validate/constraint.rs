@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use stead_model::{Affinity, Constraint, Spread};
 
-use crate::api::admission::Errors;
-use crate::api::{number, regexp};
-use crate::model::{Affinity, Constraint, Spread};
+use crate::admission::Errors;
+use crate::{number, regexp};
 
 /// Of a list of constraints.
 pub(super) fn constraints(list: &[Constraint], errors: &mut Errors) {

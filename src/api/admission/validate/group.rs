@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 
+use stead_model::group::ScalingPolicy;
+use stead_model::{Job, JobType, TaskGroup};
+
 use super::{constraint, network, policy, service, task, volume};
-use crate::api::admission::Errors;
-use crate::model::group::ScalingPolicy;
-use crate::model::{Job, JobType, TaskGroup};
+use crate::admission::Errors;
 
 /// All that is wrong with a group.
 pub(super) fn group(job: &Job, group: &TaskGroup) -> Errors {
@@ -40,7 +41,7 @@ pub(super) fn group(job: &Job, group: &TaskGroup) -> Errors {
         errors.nest(about, &self::scaling(scaling, group.count));
     }
     errors.check(
-        group.tasks.is_empty() || group.tasks.iter().any(crate::model::Task::is_main),
+        group.tasks.is_empty() || group.tasks.iter().any(stead_model::Task::is_main),
         || format!("Task group {} must have at least one main task", group.name),
     );
     for task in &group.tasks {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use stead_model::Task;
+use stead_model::task::WorkloadIdentity;
 
-use crate::api::admission::Errors;
-use crate::model::Task;
-use crate::model::task::WorkloadIdentity;
+use crate::admission::Errors;
 
 /// All that is wrong with a task's identities.
 pub(super) fn identities(task: &Task, errors: &mut Errors) {

@@ -4,8 +4,9 @@
 
 use std::collections::HashMap;
 
+use stead_model::{Job, JobType, Task};
+
 use super::{Errors, Surroundings};
-use crate::model::{Job, JobType, Task};
 
 mod constraint;
 mod group;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::admission::Errors;
-use crate::model::{NetworkResource, TaskGroup};
+use stead_model::{NetworkResource, TaskGroup};
+
+use crate::admission::Errors;
 
 /// The highest port there is.
 const MAX_PORT: i64 = 65_535;

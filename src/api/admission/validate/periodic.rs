@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::admission::Errors;
-use crate::model::cron::Cron;
-use crate::model::policy::{ParameterizedJobConfig, PeriodicConfig};
-use crate::model::{Job, JobType};
+use stead_model::cron::Cron;
+use stead_model::policy::{ParameterizedJobConfig, PeriodicConfig};
+use stead_model::{Job, JobType};
+
+use crate::admission::Errors;
 
 /// Of both.
 pub(super) fn periodic(job: &Job, errors: &mut Errors) {

@@ -1,11 +1,12 @@
 //! ◆ Rules of the policies of groups.
 
-use crate::api::admission::Errors;
-use crate::api::duration;
-use crate::model::policy::{
+use stead_model::policy::{
     DisconnectStrategy, MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy,
 };
-use crate::model::{JobType, Nanos};
+use stead_model::{JobType, Nanos};
+
+use crate::admission::Errors;
+use crate::duration;
 
 fn text(nanos: Nanos) -> String {
     duration::format(nanos)

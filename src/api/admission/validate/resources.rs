@@ -1,8 +1,9 @@
 //! ◆ Rules of what a task asks for.
 
+use stead_model::resources::{RequestedDevice, Resources};
+
 use super::constraint;
-use crate::api::admission::Errors;
-use crate::model::resources::{RequestedDevice, Resources};
+use crate::admission::Errors;
 
 /// All that is wrong with what a task asks for.
 pub(super) fn resources(resources: &Resources) -> Errors {

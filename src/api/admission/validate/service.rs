@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use stead_model::{Nanos, NetworkResource, Service, ServiceCheck, Task, TaskGroup};
+
 use super::identity;
-use crate::api::admission::Errors;
-use crate::api::{duration, number};
-use crate::model::{Nanos, NetworkResource, Service, ServiceCheck, Task, TaskGroup};
+use crate::admission::Errors;
+use crate::{duration, number};
 
 /// All that is wrong with a group's services, and with those of its tasks taken together.
 pub(super) fn of_group(group: &TaskGroup) -> Errors {

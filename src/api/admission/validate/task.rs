@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use stead_model::{Job, JobType, Nanos, Task, TaskGroup};
+
 use super::{constraint, identity, policy, resources, service, template, volume};
-use crate::api::admission::Errors;
-use crate::api::duration;
-use crate::model::{Job, JobType, Nanos, Task, TaskGroup};
+use crate::admission::Errors;
+use crate::duration;
 
 /// Its logs and its cgroup are named after a task, with more beside it, and no file has a name of more than 255 bytes.
 const LONGEST_NAME: usize = 200;

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 
-use crate::api::admission::Errors;
-use crate::api::{duration, number};
-use crate::model::task::{TaskArtifact, Template};
+use stead_model::task::{TaskArtifact, Template};
+
+use crate::admission::Errors;
+use crate::{duration, number};
 
 const ESCAPES: &str = "destination escapes allocation directory";
 

@@ -1,8 +1,9 @@
 //! ◆ Rules of volumes and where they are mounted.
 
-use crate::api::admission::Errors;
-use crate::model::volume::{VolumeMount, VolumeRequest};
-use crate::model::{Job, JobType, TaskGroup};
+use stead_model::volume::{VolumeMount, VolumeRequest};
+use stead_model::{Job, JobType, TaskGroup};
+
+use crate::admission::Errors;
 
 /// All that is wrong with what a group asks of a volume.
 pub(super) fn request(request: &VolumeRequest, job: &Job, group: &TaskGroup) -> Errors {

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use serde_json::json;
+use stead_api::size;
+use stead_model::snapshot::TableSize;
 
 use super::{open, unusable};
-use crate::api::size;
 use crate::cli::exit::Outcome;
 use crate::cli::format;
 use crate::cli::output::{self, pairs, row, table};
-use crate::model::snapshot::TableSize;
 
 /// Show what is in a snapshot
 #[derive(Debug, clap::Args)]

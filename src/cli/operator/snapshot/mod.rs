@@ -8,11 +8,12 @@ mod state;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use crate::api::client::Client;
-use crate::api::snapshot::Snapshot;
+use stead_api::snapshot::Snapshot;
+use stead_sys::error;
+
+use crate::cli::client::Client;
 use crate::cli::connection::{Connection, env};
 use crate::cli::exit::{Failure, Outcome};
-use crate::sys::report;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
@@ -42,7 +43,7 @@ fn open(path: &Path) -> Result<Snapshot<File>, Failure> {
 }
 
 fn unusable(path: &Path) -> impl Fn(&(dyn std::error::Error + 'static)) -> Failure + '_ {
-    move |error| Failure::new(format!("Snapshot {}: {}", path.display(), report::chain(error)))
+    move |error| Failure::new(format!("Snapshot {}: {}", path.display(), error::chain(error)))
 }
 
 /// The passphrase: what the file says, or the environment.

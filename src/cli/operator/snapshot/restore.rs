@@ -6,7 +6,7 @@ use http::Method;
 use tokio_util::io::ReaderStream;
 
 use super::{client, open, passphrase, unusable};
-use crate::api::client::{ClientError, streamed};
+use crate::cli::client::{ClientError, streamed};
 use crate::cli::connection::{self, Connection};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;

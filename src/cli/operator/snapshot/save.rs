@@ -5,14 +5,14 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use http::Method;
+use stead_model::Timestamp;
+use stead_sys::clock;
 
 use super::{client, open, passphrase, unusable};
-use crate::api::client::{Client, whole};
+use crate::cli::client::{Client, whole};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
-use crate::model::Timestamp;
-use crate::sys::clock;
 
 /// Save the servers' state to a file
 ///

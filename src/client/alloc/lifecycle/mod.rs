@@ -22,10 +22,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::task::event::Happening;
-use crate::client::task::lifecycle::Delay;
-use crate::model::task::Task;
-use crate::model::{Nanos, Steady, TaskGroup};
+use stead_model::task::Task;
+use stead_model::{Nanos, Steady, TaskGroup};
+
+use crate::task::event::Happening;
+use crate::task::lifecycle::Delay;
 
 /// When a task runs in the life of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

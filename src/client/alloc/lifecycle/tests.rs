@@ -1,7 +1,7 @@
 use proptest::prelude::*;
+use stead_model::task;
 
 use super::*;
-use crate::model::task;
 
 const WAITING: Report = Report { stand: Stand::Waiting, rounds: 0 };
 const NOW: Steady = Steady(1);

@@ -4,8 +4,8 @@
 //! A terminal state is told only when what the tasks shared is undone, so that whoever is placed next finds its
 //! ports and addresses free.
 
-mod limits;
-mod telling;
+mod deadlines;
+mod report;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,36 +13,36 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use stead_model::allocation::TaskPhase;
+use stead_model::{Allocation, Steady, TaskState};
+use stead_sys::error;
+use stead_sys::tasks::{Stop, Tasks};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+use super::background::{Done, Parts, attached, attached_later, detached, left, removed};
 use super::dir::AllocDir;
+use super::handle::{AllocLine, Order, View};
 use super::lifecycle::{Action, Event, Lifecycle};
 use super::network;
-use super::offer::Ground;
-use super::order::{AllocLine, Order, View};
+use super::registration::Ground;
 use super::services::{self, Needs, Presences, Services};
-use super::work::{Done, Parts, attached, attached_later, detached, left, removed};
-use crate::client::error::ClientError;
-use crate::client::journal::{AllocRow, Entry, TaskRow};
-use crate::client::node;
-use crate::client::site::{self, Site};
-use crate::client::status::StatusBoard;
-use crate::client::task::event::Happening;
-use crate::client::task::lifecycle::Delay;
-use crate::client::task::order::{Order as TaskOrder, TaskLine, View as TaskView};
-use crate::client::task::prepare::Attached;
-use crate::client::task::restart::Ending;
-use crate::client::task::runner as task_runner;
-use crate::model::allocation::TaskPhase;
-use crate::model::{Allocation, Steady, TaskState};
-use crate::sys::report;
-use crate::sys::tasks::{Stop, Tasks};
+use crate::context::{self, Site};
+use crate::error::ClientError;
+use crate::journal::{AllocRow, Entry, TaskRow};
+use crate::node;
+use crate::status::StatusBoard;
+use crate::task::event::Happening;
+use crate::task::handle::{Order as TaskOrder, TaskLine, View as TaskView};
+use crate::task::lifecycle::Delay;
+use crate::task::prepare::Attached;
+use crate::task::restart::Ending;
+use crate::task::runner as task_runner;
 
 /// Orders an allocation may have waiting.
 const MAILBOX: usize = 16;
 
 /// An allocation to run.
-pub(in crate::client) struct Start {
+pub(crate) struct Start {
     pub site: Arc<Site>,
     pub board: Arc<StatusBoard>,
     pub row: AllocRow,
@@ -79,7 +79,7 @@ struct Runner {
 }
 
 /// Begins to act for an allocation. Returns when its tasks are found again, or wait for their turn.
-pub(in crate::client) async fn run(start: Start, tasks: &Tasks) -> AllocLine {
+pub(crate) async fn run(start: Start, tasks: &Tasks) -> AllocLine {
     let (orders, mailbox) = mpsc::channel(MAILBOX);
     let is_journaled = start.tasks.is_some();
     let mut runner = Runner::new(start, tasks).await;
@@ -139,8 +139,8 @@ impl Runner {
         Self {
             dir: AllocDir::new(&site.settings.alloc_dir, &row.alloc.id),
             board,
-            since: site::steady(),
-            began: site::recalled(row.began),
+            since: context::steady(),
+            began: context::recalled(row.began),
             row,
             life,
             lines,
@@ -203,17 +203,17 @@ impl Runner {
                 Some(done) = self.work.next() => self.completed(done),
                 () = self.tasks_changed.notified() => self.look(),
                 answer = self.services.next() => {
-                    let needs = self.services.judge(answer, &self.row.alloc.name, site::steady());
+                    let needs = self.services.judge(answer, &self.row.alloc.name, context::steady());
                     self.serve(needs).await;
                     Vec::new()
                 }
-                () = site::until_steady(self.wake) => {
+                () = context::until_steady(self.wake) => {
                     self.wake = None;
-                    self.life.step(Event::Tick, site::steady())
+                    self.life.step(Event::Tick, context::steady())
                 }
             };
             self.act_all(actions).await;
-            let needs = self.services.tend(&self.presences(), &self.lines, site::steady());
+            let needs = self.services.tend(&self.presences(), &self.lines, context::steady());
             self.serve(needs).await;
             let mut actions = self.watch_contact();
             actions.extend(self.watch_age());
@@ -260,7 +260,7 @@ impl Runner {
                 if refused {
                     return Vec::new();
                 }
-                self.life.step(Event::StartOver { reason }, site::steady())
+                self.life.step(Event::StartOver { reason }, context::steady())
             }
         }
     }
@@ -273,7 +273,7 @@ impl Runner {
             let differ = groups.is_some_and(|(new, old)| !new.has_templates_of(old));
             self.row.rewritten = is_unproven || differ;
             self.row.health = None;
-            (self.row.since, self.since) = (site::now(), site::steady());
+            (self.row.since, self.since) = (context::now(), context::steady());
         }
         // Servers that restored a snapshot remember how it was then.
         let was_unwanted = self.row.alloc.is_server_terminal();
@@ -297,10 +297,10 @@ impl Runner {
     fn stop(&mut self, delay: Delay) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.row.services.is_empty() {
-            actions.extend(self.life.step(Event::Listed, site::steady()));
+            actions.extend(self.life.step(Event::Listed, context::steady()));
         }
         let event = if self.row.expired { Event::Expire(delay) } else { Event::Stop(delay) };
-        actions.extend(self.life.step(event, site::steady()));
+        actions.extend(self.life.step(event, context::steady()));
         actions
     }
 
@@ -329,7 +329,7 @@ impl Runner {
     fn completed(&mut self, done: Done) -> Vec<Action> {
         match done {
             Done::Attached(result) => self.attached(result),
-            Done::Left => self.life.step(Event::Left, site::steady()),
+            Done::Left => self.life.step(Event::Left, context::steady()),
             Done::Detached(failures) => {
                 self.tell_failures(&failures);
                 self.row.ended = true;
@@ -374,10 +374,10 @@ impl Runner {
                 let is_severed = runs && attached.is_new_network;
                 self.attached.send_replace(Arc::new(attached));
                 let mut actions = self.offer();
-                actions.extend(self.life.step(Event::Ready, site::steady()));
+                actions.extend(self.life.step(Event::Ready, context::steady()));
                 if is_severed {
                     let reason = "The allocation's network had to be made anew".to_owned();
-                    actions.extend(self.life.step(Event::StartOver { reason }, site::steady()));
+                    actions.extend(self.life.step(Event::StartOver { reason }, context::steady()));
                 }
                 actions
             }
@@ -386,7 +386,7 @@ impl Runner {
                 if let Some(what) = node::shortage(&reason) {
                     self.site.tell(&format!("Allocations fail: the machine is short of {what}"));
                 }
-                self.life.step(Event::NotReady(reason), site::steady())
+                self.life.step(Event::NotReady(reason), context::steady())
             }
         };
         if self.life.is_done() {
@@ -413,7 +413,7 @@ impl Runner {
     fn forget(&mut self) {
         self.remains = Remains::Nothing;
         if let Err(error) = self.site.journal.note(vec![Entry::Forget(&self.row.alloc.id)]) {
-            tracing::warn!(alloc = %self.row.alloc.id, error = %report::chain(&error), "not forgotten");
+            tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "not forgotten");
         }
     }
 
@@ -428,12 +428,12 @@ impl Runner {
     fn look(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.row.services.is_empty() {
-            actions.extend(self.life.step(Event::Listed, site::steady()));
+            actions.extend(self.life.step(Event::Listed, context::steady()));
         }
         for (task, line) in &self.lines {
             let report = line.view.borrow().report;
             let event = Event::Report { task: task.clone(), report };
-            actions.extend(self.life.step(event, site::steady()));
+            actions.extend(self.life.step(event, context::steady()));
         }
         actions
     }
@@ -477,7 +477,7 @@ impl Runner {
     }
 
     fn wake_at(&mut self, time: Steady) {
-        site::sooner(&mut self.wake, time);
+        context::sooner(&mut self.wake, time);
     }
 
     fn task_states(&self) -> BTreeMap<String, TaskState> {
@@ -523,7 +523,7 @@ impl Runner {
     fn save(&mut self) {
         self.is_overtaken |= self.attaching;
         if let Err(error) = self.site.journal.note(vec![Entry::Alloc(&self.row)]) {
-            tracing::warn!(alloc = %self.row.alloc.id, error = %report::chain(&error), "state not kept");
+            tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "state not kept");
         }
     }
 }

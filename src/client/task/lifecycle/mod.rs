@@ -20,11 +20,12 @@
 //! a task nothing can be killed yet; the kill follows the start.
 
 use serde::{Deserialize, Serialize};
+use stead_model::allocation::TaskPhase;
+use stead_model::policy::RestartPolicy;
+use stead_model::{Nanos, Steady};
 
 use super::event::{Exit, Happening};
 use super::restart::{Ending, OnSuccess, Tracker, Verdict};
-use crate::model::policy::RestartPolicy;
-use crate::model::{Nanos, Steady, allocation::TaskPhase};
 
 /// What the job says about the end of the task.
 #[derive(Debug, Clone, PartialEq, Eq)]

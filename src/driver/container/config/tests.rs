@@ -1,5 +1,6 @@
-use super::*;
 use serde_json::json;
+
+use super::*;
 
 fn plan_with(config: &Value, settings: &Settings) -> Result<Plan, DriverError> {
     plan(config.as_object().unwrap(), settings)

@@ -1,6 +1,6 @@
 use super::super::plan::{Missing, PlannedMount};
 use super::*;
-use crate::driver::context::{EtcFiles, LogPolicy, Resources, TaskDirs};
+use crate::context::{EtcFiles, LogPolicy, Resources, TaskDirs};
 
 fn context(image: Option<ImageRoot>) -> TaskContext {
     let dir = PathBuf::from("/x");

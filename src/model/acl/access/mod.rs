@@ -13,7 +13,7 @@ use super::rules::{
     Capability, HostVolumeCapability, Level, LevelRule, NamespaceRule, NodePoolCapability,
     OperatorCapability, Rule, Rules, VariableCapability,
 };
-use crate::model::VariableKey;
+use crate::VariableKey;
 
 /// What somebody may do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

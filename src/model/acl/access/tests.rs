@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::acl::rules::{PathRule, VariablesRule, namespace_policy};
+use crate::acl::rules::{PathRule, VariablesRule, namespace_policy};
 
 fn rule(name: &str, capabilities: &[Capability]) -> NamespaceRule {
     let capabilities = capabilities.to_vec();

@@ -1,12 +1,13 @@
 //! Policies, roles and tokens.
 
-use super::properties::restored;
-use super::*;
-use crate::model::Nanos;
-use crate::model::acl::{
+use stead_model::Nanos;
+use stead_model::acl::{
     Access, AclPolicy, AclRole, AclToken, PolicyLink, RoleLink, Secret, TokenType,
 };
-use crate::state::AclChange;
+
+use super::properties::restored;
+use super::*;
+use crate::AclChange;
 
 fn token(accessor: &str, secret: &str) -> AclToken {
     let (accessor_id, secret_id) = (accessor.to_owned(), Secret::from(secret.to_owned()));

@@ -1,10 +1,11 @@
 //! Deployments.
 
+use stead_model::allocation::AllocDeploymentStatus;
+use stead_model::deployment::DeploymentState;
+use stead_model::plan::DeploymentStatusUpdate;
+use stead_model::{Deployment, DeploymentStatus, JobStatus, Nanos};
+
 use super::*;
-use crate::model::allocation::AllocDeploymentStatus;
-use crate::model::deployment::DeploymentState;
-use crate::model::plan::DeploymentStatusUpdate;
-use crate::model::{Deployment, DeploymentStatus, JobStatus, Nanos};
 
 fn deployment(job: &Job) -> Deployment {
     let group = DeploymentState {

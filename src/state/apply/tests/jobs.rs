@@ -1,11 +1,11 @@
 //! Jobs, versions, evaluations, scaling.
 
 use serde_json::json;
+use stead_model::JobStatus;
+use stead_model::policy::PeriodicConfig;
 
 use super::*;
-use crate::model::JobStatus;
-use crate::model::policy::PeriodicConfig;
-use crate::state::RowTable;
+use crate::RowTable;
 
 fn changed(job: &Job) -> Job {
     Job { priority: job.priority + 1, ..job.clone() }
@@ -184,7 +184,7 @@ fn a_successful_evaluation_cancels_the_blocked_ones() {
     world.ok(Intent::UpsertEvals(vec![blocked]));
     let mut failed = Evaluation::clone(world.state.eval(&"eval-0".into()).unwrap());
     failed.status = EvalStatus::Complete;
-    failed.failed_tg_allocs.insert("web".into(), crate::model::AllocMetric::default());
+    failed.failed_tg_allocs.insert("web".into(), stead_model::AllocMetric::default());
     failed.queued_allocations.insert("web".into(), 3);
     world.ok(Intent::UpsertEvals(vec![failed.clone()]));
     assert_eq!(world.job("a").status, JobStatus::Pending);
@@ -228,7 +228,7 @@ fn children_are_counted_at_their_parent() {
 fn scaling_changes_the_count_and_is_recorded() {
     let mut world = World::new();
     let mut spec = job("a");
-    spec.task_groups[0].scaling = Some(crate::model::group::ScalingPolicy {
+    spec.task_groups[0].scaling = Some(stead_model::group::ScalingPolicy {
         kind: "horizontal".into(),
         max: 5,
         ..Default::default()
@@ -275,7 +275,7 @@ fn scaling_changes_the_count_and_is_recorded() {
 fn a_version_without_its_scaling_policy_removes_that_and_no_other() {
     let mut world = World::new();
     for mut spec in [job("a"), job("b")] {
-        let policy = crate::model::group::ScalingPolicy { max: 5, ..Default::default() };
+        let policy = stead_model::group::ScalingPolicy { max: 5, ..Default::default() };
         spec.task_groups[0].scaling = Some(policy);
         world.register(spec);
     }

@@ -12,15 +12,15 @@ mod variables;
 
 use std::sync::Arc;
 
-use crate::model::resources::{AllocatedPort, AllocatedTaskResources};
-use crate::model::{
+pub(crate) use properties::random_log;
+use stead_model::resources::{AllocatedPort, AllocatedTaskResources};
+use stead_model::{
     Allocation, ClientStatus, DesiredStatus, EvalStatus, Evaluation, Index, Job, JobKey, JobType,
     Node, NodeStatus, Plan, Task, TaskGroup, Timestamp,
 };
-use crate::state::command::{Command, FirstPlan, Intent, Refusal, Reply};
-use crate::state::{Applied, State, apply};
 
-pub(in crate::state) use properties::random_log;
+use crate::command::{Command, FirstPlan, Intent, Refusal, Reply};
+use crate::{Applied, State, apply};
 
 /// A state and the index of the last command.
 #[derive(Debug, Clone)]

@@ -1,9 +1,10 @@
 //! Nodes.
 
+use stead_model::node::{DrainStrategy, Eligibility, NodeEvent};
+
 use super::*;
-use crate::model::node::{DrainStrategy, Eligibility, NodeEvent};
-use crate::state::RowTable;
-use crate::state::command::NodeDrain;
+use crate::RowTable;
+use crate::command::NodeDrain;
 
 fn status(status: NodeStatus) -> Intent {
     let event = NodeEvent { message: "x".into(), ..NodeEvent::default() };

@@ -1,9 +1,10 @@
 //! Plans are believed only as far as they hold.
 
+use stead_model::allocation::AllocStateChange;
+use stead_model::node::Eligibility;
+use stead_model::{Deployment, JobStatus, PlanResult};
+
 use super::*;
-use crate::model::allocation::AllocStateChange;
-use crate::model::node::Eligibility;
-use crate::model::{Deployment, JobStatus, PlanResult};
 
 fn result(applied: &Applied) -> Arc<PlanResult> {
     match &applied.reply {
@@ -58,7 +59,7 @@ fn what_has_no_room_is_refused_node_by_node() {
     };
     let part = result(&world.ok(intent));
     assert_eq!(
-        part.rejected_nodes.keys().map(crate::model::NodeId::as_str).collect::<Vec<_>>(),
+        part.rejected_nodes.keys().map(stead_model::NodeId::as_str).collect::<Vec<_>>(),
         ["n"]
     );
     assert!(part.rejected_nodes["n"].contains("memory"));

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use stead_model::allocation::AllocDeploymentStatus;
+use stead_model::deployment::DeploymentState;
+use stead_model::job::{ChildrenSummary, GroupSummary};
+use stead_model::node::{DrainStrategy, Eligibility};
+use stead_model::plan::DeploymentStatusUpdate;
+use stead_model::{Deployment, DeploymentStatus, JobStatus, Registration, ServiceKey};
 
 use super::*;
-use crate::model::allocation::AllocDeploymentStatus;
-use crate::model::deployment::DeploymentState;
-use crate::model::job::{ChildrenSummary, GroupSummary};
-use crate::model::node::{DrainStrategy, Eligibility};
-use crate::model::plan::DeploymentStatusUpdate;
-use crate::model::{Deployment, DeploymentStatus, JobStatus, Registration, ServiceKey};
-use crate::state::Table;
-use crate::state::command::NodeDrain;
+use crate::Table;
+use crate::command::NodeDrain;
 
 type Step = (u8, u8, u8, u8);
 
@@ -303,7 +303,7 @@ fn fixed_steps(count: u32) -> Vec<Step> {
 }
 
 /// A log of many kinds of commands, the same every time.
-pub(in crate::state) fn random_log(count: u32) -> Vec<Command> {
+pub(crate) fn random_log(count: u32) -> Vec<Command> {
     let mut world = World::new();
     for (serial, step) in fixed_steps(count).iter().enumerate() {
         let intent = intent(&world.state, *step, serial % 200 > 180, serial);

@@ -1,8 +1,8 @@
 //! A snapshot in the place of the state.
 
 use super::*;
-use crate::state::restoration::Part;
-use crate::state::{Restoration, Table};
+use crate::restore::Part;
+use crate::{Restoration, Table};
 
 fn restore(world: &mut World, from: &State, in_parts_of: usize) -> Applied {
     let (id, index) = ("a".to_owned(), from.index());

@@ -1,8 +1,9 @@
 //! The catalogue: what is in it, until when, and who is told.
 
+use stead_model::{CheckStatus, NodeId, Registration, ServiceKey};
+
 use super::*;
-use crate::model::{CheckStatus, NodeId, Registration, ServiceKey};
-use crate::state::{RowKey, Table};
+use crate::{RowKey, Table};
 
 fn registration(id: &str) -> Registration {
     Registration { id: id.into(), name: "api".into(), port: 80, ..Registration::default() }

@@ -1,15 +1,15 @@
 //! Variables, their locks, and the keys they are sealed with.
 
 use proptest::prelude::*;
+use stead_model::root_key::Rotation;
+use stead_model::{
+    KeyId, Nanos, RootKey, RootKeyState, Sealed, VariableKey, VariableLock, VariableMetadata,
+};
 
 use super::properties::restored;
 use super::*;
-use crate::model::root_key::Rotation;
-use crate::model::{
-    KeyId, Nanos, RootKey, RootKeyState, Sealed, VariableKey, VariableLock, VariableMetadata,
-};
-use crate::state::Table;
-use crate::state::command::{LockOperation, SealedAgain};
+use crate::Table;
+use crate::command::{LockOperation, SealedAgain};
 
 fn path(path: &str) -> VariableKey {
     VariableKey::new("default", path)
@@ -124,7 +124,7 @@ fn step(state: &State, (op, a, b): (u8, u8, u8), serial: usize) -> Intent {
         }
         6 => Intent::DeleteVariable { key: path(&name), check_index: None },
         _ => {
-            let again = |variable: &Arc<crate::model::SealedVariable>| SealedAgain {
+            let again = |variable: &Arc<stead_model::SealedVariable>| SealedAgain {
                 key: variable.metadata.key.clone(),
                 modify_index: variable.metadata.modify_index - u64::from(b % 5 == 0),
                 sealed: sealed(some_key.as_str()),

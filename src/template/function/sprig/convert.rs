@@ -3,11 +3,10 @@
 use super::super::text::pieces;
 use super::super::{Function, MAX_ITEMS, Outcome, few, fixed, joined, made, open};
 use super::{shown, texts};
-use crate::template::go::{
-    Key, List, Map, Type::Any, Type::Int, Type::Text, Value, parse_float, parse_int,
-};
+use crate::go::Type::{Any, Int, Text};
+use crate::go::{Key, List, Map, Value, parse_float, parse_int};
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["atoi"], &[Text], |call| Ok(Value::Int(parse_int(call.text(0)?, 10).unwrap_or(0)))),
     fixed(&["int"], &[Any], |call| Ok(Value::Int(whole(call.value(0))))),
     fixed(&["int64"], &[Any], |call| Ok(Value::Int64(whole(call.value(0))))),

@@ -8,13 +8,13 @@ use cbc::cipher::{BlockModeDecrypt as _, BlockModeEncrypt as _, KeyIvInit as _};
 
 use super::super::encoding::decode;
 use super::super::{Call, Function, Outcome, fixed, made, open};
-use crate::template::go::{Type::Any, Type::Text};
+use crate::go::Type::{Any, Text};
 
 /// bcrypt's cost, and what a hash costs in steps.
 const COST: u32 = 10;
 const STEPS: usize = 500_000;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["bcrypt"], &[Text], |call| made(hash(call, 0)?)),
     fixed(&["htpasswd"], &[Text, Text], |call| {
         let name = call.text(0)?;

@@ -1,16 +1,18 @@
 //! ◆ Dates and durations.
 
-use super::super::moment::Moment;
+use stead_model::{Nanos, Timestamp, duration};
+
+use super::super::time::Moment;
 use super::super::{Call, Function, Outcome, fixed, made};
-use crate::model::{Nanos, Timestamp, duration};
-use crate::template::go::{Type, Type::Any, Type::Text, Value, parse_int};
+use crate::go::Type::{self, Any, Text};
+use crate::go::{Value, parse_int};
 
 const TIME: Type = Type::Object("time.Time");
 
 /// In nanoseconds.
 const SECOND: i64 = 1_000_000_000;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["toDate"], &[Text, Text], |call| {
         let parsed = Moment::parse(call.text(0)?, call.text(1)?);
         Ok(Value::object(parsed.unwrap_or_else(|| Moment::of(Timestamp::NEVER))))

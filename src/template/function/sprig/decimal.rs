@@ -2,7 +2,7 @@
 
 use num_bigint::BigInt;
 
-use crate::template::go::format_float;
+use crate::go::format_float;
 
 /// A whole number and how many of its digits stand behind the point.
 struct Decimal {

@@ -7,11 +7,12 @@ use super::super::json::{self, Style};
 use super::super::{Call, Function, Outcome, fixed, made, open};
 use super::list::copy;
 use super::{list, shown};
-use crate::template::go::{Key, Map, Type, Type::Any, Type::Text, Value};
+use crate::go::Type::{self, Any, Text};
+use crate::go::{Key, Map, Value};
 
 const MAP: Type = Type::MAP;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     open(&["dict"], &[], Any, |call| {
         let map = Map::new(&Text, &Any);
         for pair in call.values.chunks(2) {
@@ -46,7 +47,7 @@ pub(in super::super) const FUNCTIONS: &[Function] = &[
         for at in 0..call.values.len() {
             keys.extend(call.map(at)?.entries().into_iter().map(|(key, _)| key.value()));
         }
-        Ok(Value::List(crate::template::go::List::flat(&Text, keys)))
+        Ok(Value::List(crate::go::List::flat(&Text, keys)))
     }),
     fixed(&["values"], &[MAP], |call| {
         list(call.map(0)?.entries().into_iter().map(|(_, value)| value))

@@ -2,12 +2,13 @@
 
 use super::super::{Call, Function, Outcome, fixed, joined, open};
 use super::{items, list, texts};
-use crate::template::go::{List, Type, Type::Any, Type::Int, Type::Text, Value, same};
+use crate::go::Type::{self, Any, Int, Text};
+use crate::go::{List, Value, same};
 
 const ONE: &[Type] = &[Any];
 const TWO: &[Type] = &[Any, Any];
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     open(&["list", "tuple"], &[], Any, |call| list(call.values.iter().cloned())),
     fixed(&["append", "push", "mustAppend", "mustPush"], TWO, |call| {
         list(items(call, 0, "push")?.iter().chain([call.value(1)]).cloned())
@@ -112,7 +113,7 @@ pub(super) fn copy(call: &mut Call<'_, '_>, value: &Value) -> Outcome {
             Ok(Value::List(List::new(all.item(), copies?)?))
         }
         Value::Map(map) if map.methods().is_none() => {
-            let copied = crate::template::go::Map::new(map.key(), map.item());
+            let copied = crate::go::Map::new(map.key(), map.item());
             for (key, item) in map.entries() {
                 copied.set(key, copy(call, &item)?)?;
             }

@@ -3,12 +3,13 @@
 use super::super::{Call, Function, Outcome, fixed, open};
 use super::convert::{float, whole};
 use super::decimal;
-use crate::template::go::{Type, Type::Any, Type::Float, Type::Int, Value};
+use crate::go::Type::{self, Any, Float, Int};
+use crate::go::Value;
 
 const ONE: &[Type] = &[Any];
 const TWO: &[Type] = &[Any, Any];
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["add1"], ONE, |call| Ok(Value::Int64(whole(call.value(0)).wrapping_add(1)))),
     open(&["add"], &[], Any, |call| {
         Ok(Value::Int64(call.values.iter().map(whole).fold(0, i64::wrapping_add)))

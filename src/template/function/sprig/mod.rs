@@ -8,14 +8,14 @@ mod dict;
 mod list;
 mod math;
 mod path;
-mod pattern;
 mod reflect;
+mod regex;
 mod text;
 mod url;
 mod version;
 
 use super::{Call, Function, Outcome};
-use crate::template::go::{List, Type, Value, print};
+use crate::go::{List, Type, Value, print};
 
 pub(super) const TABLES: &[&[Function]] = &[
     text::FUNCTIONS,
@@ -25,7 +25,7 @@ pub(super) const TABLES: &[&[Function]] = &[
     dict::FUNCTIONS,
     reflect::FUNCTIONS,
     path::FUNCTIONS,
-    pattern::FUNCTIONS,
+    regex::FUNCTIONS,
     date::FUNCTIONS,
     version::FUNCTIONS,
     url::FUNCTIONS,

@@ -1,9 +1,10 @@
 //! ◆ Paths, as texts.
 
 use super::super::{Function, fixed, made};
-use crate::template::go::{Type::Text, Value};
+use crate::go::Type::Text;
+use crate::go::Value;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["base", "osBase"], &[Text], |call| {
         let path = call.text(0)?;
         let trimmed = path.trim_end_matches('/');

@@ -1,9 +1,10 @@
 //! ◆ What a value is, and what stands in for one that is empty.
 
 use super::super::{Function, fixed, made, open};
-use crate::template::go::{Type, Type::Any, Type::Bool, Type::Text, Value, same};
+use crate::go::Type::{self, Any, Bool, Text};
+use crate::go::{Value, same};
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     open(&["default"], &[Any], Any, |call| {
         let given = call.rest(1).first().filter(|value| value.is_true());
         Ok(given.unwrap_or_else(|| call.value(0)).clone())

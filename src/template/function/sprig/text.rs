@@ -9,9 +9,10 @@ use super::super::encoding::{decode, hex};
 use super::super::text::{replace, upper};
 use super::super::{Call, Function, Outcome, check_length, fixed, joined, made, open};
 use super::shown;
-use crate::template::go::{Type::Any, Type::Int, Type::Text, Value, quote};
+use crate::go::Type::{Any, Int, Text};
+use crate::go::{Value, quote};
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["hello"], &[], |_| made("Hello!")),
     fixed(&["upper"], &[Text], |call| made(upper(call.text(0)?))),
     fixed(&["lower"], &[Text], |call| made(call.text(0)?.to_lowercase())),

@@ -1,9 +1,10 @@
 //! ◆ Addresses of the web, in parts.
 
 use super::super::{Function, Outcome, fixed, made};
-use crate::template::go::{Key, Map, Type, Type::Text, Value};
+use crate::go::Type::{self, Text};
+use crate::go::{Key, Map, Value};
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["urlParse"], &[Text], |call| parse(call.text(0)?)),
     fixed(&["urlJoin"], &[Type::MAP], |call| join(call.map(0)?)),
 ];

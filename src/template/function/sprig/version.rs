@@ -5,9 +5,10 @@ use std::cmp::Ordering;
 use semver::{BuildMetadata, Prerelease, Version};
 
 use super::super::{Function, Outcome, fixed, made};
-use crate::template::go::{Object, Type::Text, Value};
+use crate::go::Type::Text;
+use crate::go::{Object, Value};
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["semver"], &[Text], |call| {
         let original = call.text(0)?.to_owned();
         let version = version(&original)?;

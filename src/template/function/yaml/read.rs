@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use super::resolve::resolve;
-use crate::template::go::{Key, List, Map, Type::Any, Value};
+use crate::go::Type::Any;
+use crate::go::{Key, List, Map, Value};
 
 /// Deepest nesting.
 const MAX_DEPTH: usize = 60;
 
 /// The value of a text's first document.
-pub(in super::super) fn decode(text: &str) -> Result<Value, String> {
+pub(in crate::function) fn decode(text: &str) -> Result<Value, String> {
     let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new() };
     loop {
         match reader.next()? {

@@ -1,6 +1,6 @@
 //! ◆ What a word without quotes means.
 
-use crate::template::go::{Value, parse_float, parse_int, parse_uint};
+use crate::go::{Value, parse_float, parse_int, parse_uint};
 
 /// The value of a plain word.
 pub(super) fn resolve(text: &str) -> Value {

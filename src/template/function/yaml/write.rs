@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use super::super::check_length;
 use super::resolve::is_ambiguous;
-use crate::template::go::{Key, Value, format_float, print};
+use crate::go::{Key, Value, format_float, print};
 
 /// A value as YAML, without the last line feed.
-pub(in super::super) fn encode(value: &Value) -> Result<String, String> {
+pub(in crate::function) fn encode(value: &Value) -> Result<String, String> {
     let mut out = String::new();
     block(value, 0, &mut out)?;
     Ok(out.trim_end_matches('\n').to_owned())

@@ -5,7 +5,7 @@ use super::super::value::Value;
 
 /// A number literal. It fits more than one type: `2.0` may stand for an `int`.
 #[derive(Debug, Clone, PartialEq)]
-pub(in super::super) struct Number {
+pub(in crate::go) struct Number {
     /// As an `int`, if it is one.
     pub int: Option<i64>,
     /// As a `float64`, if it is one.
@@ -60,7 +60,7 @@ impl Number {
     }
 
     /// Its value where any type will do, or nothing if it overflows an `int`.
-    pub(in super::super) fn value(&self) -> Option<Value> {
+    pub(in crate::go) fn value(&self) -> Option<Value> {
         match (self.complex, self.float) {
             (Some((real, imaginary)), _) => Some(Value::Complex(real, imaginary)),
             (None, Some(float)) if self.is_float => Some(Value::Float(float)),

@@ -7,12 +7,13 @@ pub(super) mod tree;
 
 use std::collections::BTreeMap;
 
+use token::{Kind, Token, tokens};
+use tree::{Branch, Node, Pipeline};
+
 use super::error::{Span, Stage, TemplateError};
 use super::exec::Library;
 use super::fuel::MAX_TEXT;
 use super::value::Text;
-use token::{Kind, Token, tokens};
-use tree::{Branch, Node, Pipeline};
 
 /// Deepest nesting of blocks and parentheses.
 const MAX_DEPTH: usize = 60;

@@ -6,7 +6,7 @@ use super::literal::Number;
 
 /// A piece of a template.
 #[derive(Debug)]
-pub(in super::super) enum Node {
+pub(in crate::go) enum Node {
     Text(Span),
     Action(Pipeline),
     If(Branch),
@@ -20,7 +20,7 @@ pub(in super::super) enum Node {
 
 /// `{{if a}}…{{else}}…{{end}}`
 #[derive(Debug)]
-pub(in super::super) struct Branch {
+pub(in crate::go) struct Branch {
     pub pipeline: Pipeline,
     pub body: Vec<Node>,
     pub otherwise: Vec<Node>,
@@ -28,7 +28,7 @@ pub(in super::super) struct Branch {
 
 /// `$x := a | b c`
 #[derive(Debug)]
-pub(in super::super) struct Pipeline {
+pub(in crate::go) struct Pipeline {
     pub variables: Vec<String>,
     /// Whether the variables exist already.
     pub assigns: bool,
@@ -37,7 +37,7 @@ pub(in super::super) struct Pipeline {
 
 /// `f a b`: at least one operand.
 #[derive(Debug)]
-pub(in super::super) struct Command {
+pub(in crate::go) struct Command {
     pub span: Span,
     pub first: Operand,
     pub arguments: Vec<Operand>,
@@ -45,14 +45,14 @@ pub(in super::super) struct Command {
 
 /// Something with a value.
 #[derive(Debug)]
-pub(in super::super) struct Operand {
+pub(in crate::go) struct Operand {
     pub span: Span,
     pub term: Term,
 }
 
 /// What an operand is.
 #[derive(Debug)]
-pub(in super::super) enum Term {
+pub(in crate::go) enum Term {
     Nil,
     Dot,
     Bool(bool),

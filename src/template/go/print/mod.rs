@@ -5,12 +5,12 @@ mod pad;
 mod quote;
 mod value;
 
-use super::fuel::MAX_TEXT;
-use super::value::Value;
 use pad::Flags;
-
 pub(super) use quote::is_printable;
 pub use quote::quote;
+
+use super::fuel::MAX_TEXT;
+use super::value::Value;
 
 /// Text being made, with the flags of the directive at work.
 #[derive(Debug, Default)]

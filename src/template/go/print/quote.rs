@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 /// Whether Go shows a character as it is: letters, marks, numbers, punctuation, symbols and the plain space.
-pub(in super::super) fn is_printable(c: char) -> bool {
+pub(in crate::go) fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();
     }

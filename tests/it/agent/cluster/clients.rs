@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value as Json, json};
 
-use super::dice::Dice;
 use super::history::{Act, Moment, Operation, Told, Value, Version};
+use super::rng::Dice;
 
 /// How long a client waits for an answer. Then it goes on, and never learns what became of it.
 const PATIENCE: Duration = Duration::from_secs(3);

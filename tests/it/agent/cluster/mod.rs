@@ -9,21 +9,21 @@
 
 mod checker;
 mod clients;
-mod dice;
 mod history;
 mod nemesis;
+mod rng;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use checker::check;
 use clients::{Client, Notebook, ask};
-use dice::Dice;
 use history::{Act, Operation, Told};
 use nemesis::Nemesis;
+use rng::Dice;
 
-use super::grown::{JOINS, leader};
-use super::world::{Agent, Lan};
+use super::harness::{Agent, Lan};
+use super::resize::{JOINS, leader};
 use crate::e2e::eventually;
 
 /// So many clients work at once, as many on each machine.

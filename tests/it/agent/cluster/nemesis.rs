@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use super::clients::ask;
-use super::dice::Dice;
-use crate::agent::grown::{JOINS, leader, move_to};
-use crate::agent::world::{Agent, Lan};
+use super::rng::Dice;
+use crate::agent::harness::{Agent, Lan};
+use crate::agent::resize::{JOINS, leader, move_to};
 use crate::e2e::eventually;
 
 /// Which server it befalls.

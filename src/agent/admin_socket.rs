@@ -1,0 +1,52 @@
+//! ◇ Where whoever is root on this machine finds the agent.
+
+use std::net::Ipv4Addr;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+use stead_network::port_owner::{self, HeldBy};
+use stead_network::types::Protocol;
+
+use super::config::{DATA_DIR, HTTP_PORT};
+
+/// The socket's name in the data directory.
+pub(crate) const SOCKET: &str = "api.sock";
+/// The name of the file there that an agent keeps open and locked.
+pub(crate) const LOCK: &str = "lock";
+
+/// The address at which the agent here takes the caller for its owner: that of the one with the usual data directory, or of the
+/// one with the usual port.
+pub fn root_address() -> Option<String> {
+    let usual = Path::new(DATA_DIR).join(SOCKET);
+    let is_root = nix::unistd::geteuid().is_root();
+    if is_root && answers(&usual) { Some(address(&usual)) } else { usual_port_address() }
+}
+
+/// The same of the agent that has the usual port.
+pub fn usual_port_address() -> Option<String> {
+    with_usual_port().map(|path| address(&path))
+}
+
+fn address(socket: &Path) -> String {
+    format!("unix://{}", socket.display())
+}
+
+fn answers(path: &PathBuf) -> bool {
+    UnixStream::connect(path).is_ok()
+}
+
+/// The socket of the agent with the usual port, if the caller runs it: beside the lock that its process keeps open.
+fn with_usual_port() -> Option<PathBuf> {
+    let found = port_owner::find(Protocol::Tcp, Ipv4Addr::LOCALHOST.into(), HTTP_PORT);
+    let HeldBy::Process(holder) = found else { return None };
+    let process = PathBuf::from(format!("/proc/{}", holder.pid));
+    let owner = std::fs::metadata(&process).ok()?.uid();
+    if owner != nix::unistd::geteuid().as_raw() {
+        return None;
+    }
+    let open = std::fs::read_dir(process.join("fd")).ok()?.flatten();
+    let open = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
+    let mut locks = open.filter(|file| file.file_name().is_some_and(|name| name == LOCK));
+    locks.find_map(|lock| Some(lock.with_file_name(SOCKET)).filter(answers))
+}

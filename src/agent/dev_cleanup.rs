@@ -1,0 +1,60 @@
+//! ◇ What is left of agents that keep nothing (`-dev`) and were killed: the next one ends their tasks.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+/// What the directories of such agents begin with; the number of the process follows.
+const PREFIX: &str = "stead-dev-";
+
+/// Where an agent that keeps nothing has its files.
+pub(crate) fn own() -> PathBuf {
+    std::env::temp_dir().join(format!("{PREFIX}{}", std::process::id()))
+}
+
+/// Directories beside `own` whose agent is no more. Anybody may make one of that name where temporary files are: only those
+/// count that this user made and nobody else may change.
+pub(crate) fn beside(own: &Path) -> Vec<PathBuf> {
+    let Some(entries) = own.parent().and_then(|dir| std::fs::read_dir(dir).ok()) else {
+        return Vec::new();
+    };
+    let is_left = |dir: &PathBuf| {
+        let name = dir.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let process = name.strip_prefix(PREFIX).and_then(|number| number.parse::<u32>().ok());
+        let is_over = process.is_some_and(|id| id == std::process::id() || !lives(id));
+        let is_ours = std::fs::symlink_metadata(dir).is_ok_and(|found| {
+            found.is_dir()
+                && found.uid() == nix::unistd::geteuid().as_raw()
+                && found.mode() & 0o022 == 0
+        });
+        is_over && is_ours
+    };
+    entries.flatten().map(|entry| entry.path()).filter(is_left).collect()
+}
+
+/// Whether there is such a process. One that has ended may wait long for its parent to hear of it (proc(5), `stat`).
+fn lives(id: u32) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
+    let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
+    state.is_some_and(|state| !matches!(state, 'Z' | 'X'))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{Permissions, create_dir, set_permissions};
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_what_this_user_left_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        // No process has a number that great.
+        for name in ["stead-dev-4000000001", "stead-dev-4000000002", "stead-dev-1", "other"] {
+            create_dir(at(name)).unwrap();
+        }
+        set_permissions(at("stead-dev-4000000002"), Permissions::from_mode(0o777)).unwrap();
+        symlink(at("other"), at("stead-dev-4000000003")).unwrap();
+        assert_eq!(beside(&at("stead-dev-2")), [at("stead-dev-4000000001")]);
+    }
+}

@@ -1,0 +1,251 @@
+//! ◇ What the API tells of the agent itself.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use serde_json::{Map, Value, json};
+use stead_api::admission::JobLimits;
+use stead_client::Local;
+use stead_http::{Acl, Contact, Facts, Telemetry};
+use stead_model::{NOMAD_VERSION, NodeId};
+use stead_raft::{Leadership, MemberStatus, RaftHandle, Role};
+use stead_server::Server;
+
+use super::config::Config;
+use super::logging;
+
+/// A server that is silent for so long has failed.
+const LOST: Duration = Duration::from_secs(5);
+
+/// Facts of a running agent.
+#[derive(Debug)]
+pub(crate) struct AgentFacts {
+    config: Config,
+    raft: Option<RaftHandle>,
+    node: Option<NodeId>,
+    /// The last answer of `/v1/agent/self`: clients ask for it all the time, and it hardly changes.
+    own: Mutex<Own>,
+}
+
+/// What an agent tells of itself, and what it told it from.
+#[derive(Debug, Default)]
+struct Own {
+    members: Vec<MemberStatus>,
+    leader: String,
+    answer: Option<Arc<Value>>,
+}
+
+impl AgentFacts {
+    pub(crate) fn new(config: Config, server: Option<&Server>, node: Option<&Local>) -> Self {
+        let raft = server.map(|server| server.raft().clone());
+        let node = node.map(|node| node.node().id.clone());
+        Self { config, raft, node, own: Mutex::default() }
+    }
+
+    fn host_port(address: &str) -> (String, u64) {
+        let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
+        (host.trim_matches(['[', ']']).to_owned(), port.parse().unwrap_or(0))
+    }
+
+    fn member(&self, status: &MemberStatus) -> Value {
+        let (host, port) = Self::host_port(&status.member.address);
+        json!({
+            "Name": format!("{}.{}", status.member.name, self.config.region),
+            "Addr": host,
+            "Port": port,
+            "Status": "alive",
+            "ProtocolMin": 1,
+            "ProtocolMax": 5,
+            "ProtocolCur": 2,
+            "DelegateMin": 2,
+            "DelegateMax": 5,
+            "DelegateCur": 4,
+            "Tags": {
+                "role": "nomad",
+                "region": self.config.region,
+                "dc": self.config.datacenter,
+                "build": NOMAD_VERSION,
+                "vsn": "1",
+                "raft_vsn": "3",
+                "id": status.id.to_string(),
+                "rpc_addr": host,
+                "port": port.to_string(),
+                "expect": self.config.server.as_ref().map_or(0, |s| s.bootstrap_expect).to_string(),
+                "bootstrap": "1",
+                "revision": env!("CARGO_PKG_VERSION"),
+            },
+        })
+    }
+
+    fn servers(&self) -> Vec<MemberStatus> {
+        self.raft.as_ref().map(RaftHandle::members).unwrap_or_default()
+    }
+
+    fn own(&self, members: &[MemberStatus]) -> Value {
+        let c = &self.config;
+        let (http, http_port) = Self::host_port(&c.http_advertise);
+        let id = self.raft.as_ref().map(RaftHandle::id);
+        let member = members.iter().find(|member| Some(member.id) == id);
+        let is_leader = member.is_some_and(|member| member.is_leader);
+        let member = member
+            .map_or_else(|| json!({ "Name": c.name, "Tags": {} }), |member| self.member(member));
+        let mut stats = json!({
+            "stead": { "version": env!("CARGO_PKG_VERSION") },
+            "nomad": {
+                "server": c.server.is_some().to_string(),
+                "leader": is_leader.to_string(),
+                "bootstrap": c.server.as_ref().is_some_and(|s| s.bootstrap_expect == 1).to_string(),
+            },
+        });
+        if let Some(node) = &self.node {
+            stats["client"] = json!({ "node_id": node });
+        }
+        json!({
+            "config": {
+                "Region": c.region,
+                "Datacenter": c.datacenter,
+                "NodeName": c.name,
+                "DataDir": c.data_dir,
+                "BindAddr": c.rpc_bind.to_string(),
+                "DevMode": c.ephemeral,
+                "LogLevel": c.log_level.to_uppercase(),
+                "LogJson": c.log_json,
+                "EnableDebug": false,
+                "Ports": { "HTTP": http_port, "RPC": c.rpc_port, "Serf": 0 },
+                "Addresses": { "HTTP": http, "RPC": c.rpc_bind.to_string(), "Serf": "" },
+                "AdvertiseAddrs": { "HTTP": c.http_advertise, "RPC": c.rpc_advertise, "Serf": "" },
+                "Server": { "Enabled": c.server.is_some() },
+                "Client": { "Enabled": c.client.is_some() },
+                "ACL": acl(c.acl),
+                "UI": { "Enabled": false, "ShowCLIHints": false },
+                "Version": { "Version": NOMAD_VERSION, "Revision": "", "VersionPrerelease": "", "VersionMetadata": "" },
+            },
+            "member": member,
+            "stats": stats,
+        })
+    }
+}
+
+/// Nomad: how long tokens may live is told as 0 where nobody said it, and how long things are remembered as 30 s.
+fn acl(acl: Option<Acl>) -> Value {
+    const REMEMBERED: i64 = 30_000_000_000;
+    json!({
+        "Enabled": acl.is_some(),
+        "TokenTTL": REMEMBERED,
+        "PolicyTTL": REMEMBERED,
+        "RoleTTL": REMEMBERED,
+        "TokenMinExpirationTTL": 0,
+        "TokenMaxExpirationTTL": 0,
+        "ReplicationToken": "",
+    })
+}
+
+impl Facts for AgentFacts {
+    fn agent_self(&self) -> Arc<Value> {
+        let (members, leader) = (self.servers(), self.leader());
+        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(answer) = &own.answer
+            && (&own.members, &own.leader) == (&members, &leader)
+        {
+            return Arc::clone(answer);
+        }
+        let answer = Arc::new(self.own(&members));
+        *own = Own { members, leader, answer: Some(Arc::clone(&answer)) };
+        answer
+    }
+
+    fn members(&self) -> Value {
+        // The leader knows of each other when it was heard of; without one it counts who answers questions for votes.
+        let progress = self.raft.as_ref().map(RaftHandle::progress).unwrap_or_default();
+        let is_lost = |id: u64| {
+            let silence = progress.get(&id).map(|progress| progress.silence);
+            let is_silent = silence.is_some_and(|time| time.is_none_or(|time| time > LOST));
+            let raft = self.raft.as_ref().filter(|raft| raft.id() != id);
+            raft.is_some_and(|raft| is_silent || progress.is_empty() && raft.is_away(id))
+        };
+        let member = |one: &MemberStatus| {
+            let mut member = self.member(one);
+            if is_lost(one.id) {
+                member["Status"] = "failed".into();
+            }
+            member
+        };
+        json!({
+            "ServerName": self.config.name,
+            "ServerRegion": self.config.region,
+            "ServerDC": self.config.datacenter,
+            "Members": self.servers().iter().map(member).collect::<Vec<_>>(),
+        })
+    }
+
+    fn leader(&self) -> String {
+        let Some(raft) = self.raft.as_ref().filter(|raft| raft.is_led()) else {
+            return String::new();
+        };
+        let leadership = raft.leadership().borrow().clone();
+        match leadership {
+            Leadership::Leader { .. } => self.config.rpc_advertise.clone(),
+            Leadership::Follower { leader } => {
+                leader.map(|peer| peer.member.address).unwrap_or_default()
+            }
+        }
+    }
+
+    fn contact(&self) -> Contact {
+        let raft = self.raft.as_ref();
+        let last = raft.map(RaftHandle::last_contact).unwrap_or_default();
+        Contact { is_leader_known: raft.is_some_and(RaftHandle::is_led), last }
+    }
+
+    fn peers(&self) -> Vec<String> {
+        self.servers()
+            .into_iter()
+            .filter(|m| m.role == Role::Voter)
+            .map(|m| m.member.address)
+            .collect()
+    }
+
+    fn raft_configuration(&self) -> Value {
+        let servers: Vec<Value> = self
+            .servers()
+            .iter()
+            .map(|m| {
+                json!({
+                    "ID": m.id.to_string(),
+                    "Node": format!("{}.{}", m.member.name, self.config.region),
+                    "Address": m.member.address,
+                    "Leader": m.is_leader,
+                    "Voter": m.role == Role::Voter,
+                    "RaftProtocol": "3",
+                })
+            })
+            .collect();
+        json!({ "Index": 0, "Servers": servers })
+    }
+
+    fn telemetry(&self) -> Telemetry {
+        self.config.telemetry.clone()
+    }
+
+    fn job_limits(&self) -> JobLimits {
+        self.config.server.as_ref().map(|role| role.job_limits).unwrap_or_default()
+    }
+
+    fn template_error(&self, name: &str, text: &str, delimiters: (&str, &str)) -> Option<String> {
+        stead_template::check(name, text, delimiters).err().map(|error| error.to_string())
+    }
+
+    fn config_error(&self, driver: &str, config: &Map<String, Value>) -> Option<String> {
+        stead_driver::flaw(driver, config).map(|error| error.to_string())
+    }
+
+    fn region(&self) -> String {
+        self.config.region.clone()
+    }
+
+    fn log(&self, least: tracing::Level) -> BoxStream<'static, Bytes> {
+        logging::follow(least)
+    }
+}

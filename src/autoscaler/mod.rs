@@ -1,3 +1,0 @@
-//! ◇ Scaling policies, strategies, metric sources.
-//!
-//! Empty until its issue.

@@ -1,0 +1,74 @@
+//! ◇ TLS towards an agent whose API has it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{WantsClientCert, WebPkiServerVerifier};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+use rustls_platform_verifier::Verifier;
+use stead_sys::insecure_tls::Anybody;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Whom to believe, and what to show.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TlsConfig {
+    /// The agent's authority, a file in PEM; without it, whom this machine believes.
+    pub ca_cert: Option<PathBuf>,
+    /// What the agent may ask for: a certificate and its key, files in PEM.
+    pub client: Option<(PathBuf, PathBuf)>,
+    /// The name in the agent's certificate; empty for that of its address.
+    pub server_name: String,
+    /// Whether any certificate will do.
+    pub skip_verify: bool,
+}
+
+/// Secures a connection to `host`.
+pub(super) async fn secure(
+    stream: TcpStream,
+    host: &str,
+    config: &TlsConfig,
+) -> Result<TlsStream<TcpStream>, Failure> {
+    let name = if config.server_name.is_empty() { host } else { &config.server_name };
+    let name = ServerName::try_from(name.to_owned())?;
+    let settled = settle(config)?;
+    Ok(TlsConnector::from(Arc::new(settled)).connect(name, stream).await?)
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let failed = |error| format!("read certificates of {}: {error}", path.display());
+    let found = CertificateDer::pem_file_iter(path).map_err(failed)?;
+    Ok(found.collect::<Result<Vec<_>, _>>().map_err(failed)?)
+}
+
+fn settle(config: &TlsConfig) -> Result<ClientConfig, Failure> {
+    let verified = verified(config)?;
+    let Some((cert, key)) = &config.client else { return Ok(verified.with_no_client_auth()) };
+    let secret = PrivateKeyDer::from_pem_file(key)
+        .map_err(|error| format!("read the key {}: {error}", key.display()))?;
+    Ok(verified.with_client_auth_cert(certificates(cert)?, secret)?)
+}
+
+fn verified(config: &TlsConfig) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Failure> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?;
+    let verifier: Arc<dyn ServerCertVerifier> = match &config.ca_cert {
+        _ if config.skip_verify => Arc::new(Anybody(provider)),
+        None => Arc::new(Verifier::new(provider)?),
+        Some(path) => {
+            let mut roots = RootCertStore::empty();
+            for authority in certificates(path)? {
+                roots.add(authority)?;
+            }
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?
+        }
+    };
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier))
+}

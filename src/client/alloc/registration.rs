@@ -1,0 +1,291 @@
+//! ◆ What an allocation offers to others: its services, with names, tags and addresses filled in on its node.
+
+use std::collections::BTreeMap;
+
+use stead_model::allocation::AllocNetworkStatus;
+use stead_model::{Allocation, Node, Registration, Service, Task};
+
+use super::check::{self, Planned};
+use super::lifecycle::Role;
+use crate::task::env::{self, Dirs, Scene};
+use crate::task::interpolate::Names;
+use crate::workload::Given;
+
+/// An allocation on its node.
+#[derive(Debug, Clone, Copy)]
+pub struct Ground<'a> {
+    /// The allocation, with its job.
+    pub alloc: &'a Allocation,
+    /// Its node.
+    pub node: &'a Node,
+    /// The node's region.
+    pub region: &'a str,
+    /// Its addresses, when it has a network of its own.
+    pub inside: Option<&'a AllocNetworkStatus>,
+}
+
+/// A service, and how it is checked.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Offer {
+    /// What the catalogue is told, but for its status.
+    pub registration: Registration,
+    /// Its checks.
+    pub checks: Vec<Planned>,
+}
+
+/// Everything it offers once its tasks run, and why something cannot be offered.
+pub fn offers(ground: Ground<'_>) -> (Vec<Offer>, Vec<String>) {
+    let (mut offers, mut problems) = (Vec::new(), Vec::new());
+    let (Some(job), Some(group)) = (ground.alloc.job.as_deref(), ground.alloc.group()) else {
+        return (offers, problems);
+    };
+    let (group_itself, host) = (Task::default(), BTreeMap::new());
+    let of_tasks = group.tasks.iter().map(|task| (task, &task.services));
+    for (task, services) in std::iter::once((&group_itself, &group.services)).chain(of_tasks) {
+        if services.is_empty() {
+            continue;
+        }
+        let env = env::environment(&Scene {
+            alloc: ground.alloc,
+            job,
+            group,
+            task,
+            node: ground.node,
+            region: ground.region,
+            // What is offered is for others to read.
+            given: &Given::default(),
+            network: ground.inside,
+            dirs: Dirs::isolated(),
+            host: &host,
+        });
+        let names = Names { node: ground.node, region: ground.region, env: &env };
+        for service in services {
+            match offer(ground, &names, &task.name, service) {
+                Ok(offer) => offers.push(offer),
+                Err(reason) => problems.push(format!("service `{}`: {reason}", service.name)),
+            }
+        }
+    }
+    (offers, problems)
+}
+
+fn offer(
+    ground: Ground<'_>,
+    names: &Names<'_>,
+    task: &str,
+    service: &Service,
+) -> Result<Offer, String> {
+    let alloc = ground.alloc;
+    let (name, port_label) = (names.fill(&service.name), names.fill(&service.port_label));
+    if name.contains("${") {
+        return Err(format!("nothing is known here of what its name `{name}` is to hold"));
+    }
+    let custom = names.fill(&service.address);
+    let (address, port) = reach(ground, &service.address_mode, &custom, &port_label)?;
+    let is_canary = alloc.deployment_status.as_ref().is_some_and(|status| status.canary);
+    let tags = match &service.canary_tags {
+        tags if is_canary && !tags.is_empty() => tags,
+        _ => &service.tags,
+    };
+    let owner =
+        if task.is_empty() { format!("group-{}", alloc.task_group) } else { task.to_owned() };
+    let checks = service.checks.iter();
+    let checks = checks.map(|check| check::plan(ground, names, (task, service), check)).collect();
+    let registration = Registration {
+        id: format!("_nomad-task-{}-{owner}-{name}-{port_label}", alloc.id),
+        name,
+        tags: tags.iter().map(|tag| names.fill(tag)).collect(),
+        address,
+        port,
+        datacenter: ground.node.datacenter.clone(),
+        task: task.to_owned(),
+        ..Registration::default()
+    };
+    Ok(Offer { registration, checks })
+}
+
+/// Where others reach the port with that label or number, by Nomad's `address_mode`. Without a port it is 0.
+pub(super) fn reach(
+    ground: Ground<'_>,
+    mode: &str,
+    custom: &str,
+    label: &str,
+) -> Result<(String, u16), String> {
+    let given = ground.alloc.allocated_resources.shared.ports.iter().find(|p| p.label == label);
+    let number = label.parse::<u16>().ok();
+    if given.is_none() && number.is_none() && !label.is_empty() {
+        return Err(format!(
+            "port `{label}` is neither a label of the group's network nor a number"
+        ));
+    }
+    let number = number.unwrap_or_default();
+    let outer = given.map_or(number, |port| port.value);
+    let inner = given.map_or(number, |port| if port.to > 0 { port.to } else { port.value });
+    let inside = ground.inside.filter(|network| !network.address.is_empty());
+    match (mode, inside) {
+        ("alloc" | "driver", Some(network)) => Ok((network.address.clone(), inner)),
+        ("alloc_ipv6", Some(network)) if !network.address_ipv6.is_empty() => {
+            Ok((network.address_ipv6.clone(), inner))
+        }
+        ("alloc" | "alloc_ipv6", _) => {
+            Err(format!("address_mode `{mode}`: the allocation has no such address of its own"))
+        }
+        (_, _) if !custom.is_empty() => Ok((custom.to_owned(), outer)),
+        (_, _) => {
+            let own = ground.node.attributes.get("unique.network.ip-address");
+            let host = given.map(|port| &port.host_ip).filter(|ip| !ip.is_empty());
+            Ok((host.or(own).cloned().unwrap_or_default(), outer))
+        }
+    }
+}
+
+/// How a task is to those who use what it offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Presence {
+    /// It runs, and is not being stopped.
+    Runs,
+    /// It ended well.
+    Done,
+    /// Neither.
+    Away,
+}
+
+/// Whether what `owner` offers can be used: a task that runs; for the group, which has no name here, all its main tasks.
+/// One that is done, as in a batch job, is not missed.
+pub fn is_up(owner: &str, tasks: &BTreeMap<String, (Role, Presence)>) -> bool {
+    if !owner.is_empty() {
+        return tasks.get(owner).is_some_and(|(_, presence)| *presence == Presence::Runs);
+    }
+    let mains = || tasks.values().filter(|(role, _)| *role == Role::Main);
+    mains().any(|(_, presence)| *presence == Presence::Runs)
+        && mains().all(|(_, presence)| *presence != Presence::Away)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use stead_model::allocation::AllocDeploymentStatus;
+    use stead_model::resources::AllocatedPort;
+    use stead_model::service::ServiceCheck;
+    use stead_model::{Job, TaskGroup};
+
+    use super::*;
+
+    fn service(name: &str, port: &str) -> Service {
+        Service {
+            name: name.to_owned(),
+            provider: "nomad".to_owned(),
+            port_label: port.to_owned(),
+            address_mode: "auto".to_owned(),
+            ..Service::default()
+        }
+    }
+
+    fn alloc(group: Vec<Service>, task: Vec<Service>) -> Allocation {
+        let main = Task { name: "main".to_owned(), services: task, ..Task::default() };
+        let group = TaskGroup {
+            name: "app".to_owned(),
+            services: group,
+            tasks: vec![main],
+            ..TaskGroup::default()
+        };
+        let job = Job { id: "web".to_owned(), task_groups: vec![group].into(), ..Job::default() };
+        let mut alloc = Allocation {
+            id: "a1".into(),
+            task_group: "app".to_owned(),
+            job: Some(Arc::new(job)),
+            ..Allocation::default()
+        };
+        alloc.allocated_resources.shared.ports.push(AllocatedPort {
+            label: "http".to_owned(),
+            value: 20_080,
+            to: 80,
+            host_ip: "192.0.2.1".to_owned(),
+            ignore_collision: false,
+        });
+        alloc
+    }
+
+    fn offered(alloc: &Allocation, bridged: bool) -> (Vec<Registration>, Vec<String>) {
+        let mut node = Node { datacenter: "dc1".to_owned(), ..Node::default() };
+        node.attributes.insert("unique.network.ip-address".to_owned(), "192.0.2.9".to_owned());
+        let network = AllocNetworkStatus {
+            address: "172.26.64.5".to_owned(),
+            ..AllocNetworkStatus::default()
+        };
+        let inside = bridged.then_some(&network);
+        let (offers, problems) = offers(Ground { alloc, node: &node, region: "global", inside });
+        (offers.into_iter().map(|offer| offer.registration).collect(), problems)
+    }
+
+    #[test]
+    fn ids_names_and_tags_are_nomads() {
+        let mut of_group = service("${NOMAD_GROUP_NAME}-web", "http");
+        of_group.tags = vec!["rule=${NOMAD_GROUP_NAME}".to_owned()];
+        of_group.canary_tags = vec!["canary".to_owned()];
+        let mut alloc = alloc(vec![of_group], vec![service("api", "8080")]);
+        let (found, _) = offered(&alloc, false);
+        assert_eq!(found[0].id, "_nomad-task-a1-group-app-app-web-http");
+        assert_eq!(
+            (found[0].name.as_str(), &*found[0].tags),
+            ("app-web", &["rule=app".to_owned()][..])
+        );
+        assert_eq!(found[1].id, "_nomad-task-a1-main-api-8080");
+        assert_eq!((found[1].task.as_str(), found[1].datacenter.as_str()), ("main", "dc1"));
+        alloc.deployment_status =
+            Some(AllocDeploymentStatus { canary: true, ..AllocDeploymentStatus::default() });
+        assert_eq!(offered(&alloc, false).0[0].tags, ["canary"]);
+    }
+
+    #[test]
+    fn checks_without_names_are_told_apart() {
+        let check = |port: &str| ServiceCheck {
+            name: "service: \"web\" check".to_owned(),
+            kind: "tcp".to_owned(),
+            port_label: port.to_owned(),
+            ..ServiceCheck::default()
+        };
+        let of = Service { checks: vec![check("http"), check("9")], ..service("web", "http") };
+        let (alloc, node) = (alloc(vec![of], Vec::new()), Node::default());
+        let ground = Ground { alloc: &alloc, node: &node, region: "global", inside: None };
+        let (found, _) = offers(ground);
+        assert_ne!(found[0].checks[0].id, found[0].checks[1].id);
+    }
+
+    #[test]
+    fn the_address_is_where_the_mode_says() {
+        let at = |mode: &str, custom: &str, port: &str, bridged: bool| {
+            let service = Service {
+                address_mode: mode.to_owned(),
+                address: custom.to_owned(),
+                ..service("s", port)
+            };
+            let (found, problems) = offered(&alloc(vec![service], Vec::new()), bridged);
+            found.first().map_or_else(|| problems.concat(), |s| format!("{}:{}", s.address, s.port))
+        };
+        assert_eq!(at("auto", "", "http", true), "192.0.2.1:20080");
+        assert_eq!(at("host", "", "http", false), "192.0.2.1:20080");
+        assert_eq!(at("alloc", "", "http", true), "172.26.64.5:80");
+        assert_eq!(at("driver", "", "http", true), "172.26.64.5:80");
+        assert_eq!(at("driver", "", "http", false), "192.0.2.1:20080");
+        assert_eq!(at("auto", "web.example.org", "http", true), "web.example.org:20080");
+        assert_eq!(at("auto", "", "9000", false), "192.0.2.9:9000");
+        assert_eq!(at("auto", "", "", false), "192.0.2.9:0");
+        assert!(at("alloc", "", "http", false).contains("no such address"));
+        assert!(at("auto", "", "nope", false).contains("port `nope` is neither"));
+    }
+
+    #[test]
+    fn a_groups_services_are_up_when_all_its_main_tasks_are() {
+        use Presence::{Away, Done, Runs};
+        let up = |owner: &str, tasks: &[(Role, Presence)]| {
+            let tasks = tasks.iter().enumerate().map(|(n, task)| (n.to_string(), *task)).collect();
+            is_up(owner, &tasks)
+        };
+        assert!(up("", &[(Role::Main, Runs), (Role::Main, Done), (Role::PoststartSidecar, Away)]));
+        assert!(!up("", &[(Role::Main, Runs), (Role::Main, Away)]));
+        assert!(!up("", &[(Role::Main, Done)]));
+        assert!(up("1", &[(Role::Main, Away), (Role::Main, Runs)]));
+    }
+}

@@ -1,0 +1,205 @@
+//! ◇ What the tasks of an allocation share: its directory and its network, made before them and undone after them.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base64::Engine as _;
+use stead_driver::{EtcFiles, Isolation};
+use stead_model::TaskGroup;
+use stead_network::types::Attachment;
+use stead_network::{Mode, NetworkPlan, NetworkStatus, etc_files};
+use stead_sys::{error, remove_tree};
+
+use super::dir::{AllocDir, DirError};
+use super::network;
+use crate::context::Site;
+use crate::journal::{AllocRow, Entry};
+use crate::task::env::identity;
+use crate::task::interpolate::Names;
+use crate::task::prepare::Attached;
+
+/// Makes directory and network, both at once, and writes down what was made before it is used, unless the journal has it from an
+/// earlier agent. On failure what was made stays; [`detach`] removes it.
+pub(super) async fn attach(
+    site: Arc<Site>,
+    mut row: AllocRow,
+    dir: AllocDir,
+    is_journaled: bool,
+) -> Result<(Attached, AllocRow), String> {
+    let known = is_journaled.then(|| row.network.clone());
+    let Some(group) = row.alloc.group().cloned() else {
+        return Err(format!(
+            "alloc {}: its job has no group {}",
+            row.alloc.id, row.alloc.task_group
+        ));
+    };
+    let has_root = group.tasks.iter().any(|task| {
+        let driver = site.drivers.get(&task.driver);
+        driver.is_ok_and(|driver| driver.isolation() != Isolation::None)
+    });
+    if has_root {
+        site.drivers.expect_starts();
+    }
+    let (built, status) = tokio::join!(build(&site, dir, group, &row), set_up(&site, &row));
+    built?;
+    let mut attached = Attached { is_made: true, ..Attached::default() };
+    if let Some(status) = status? {
+        let plan = serde_json::to_value(&status.plan);
+        if !is_bare(&status.plan) {
+            row.network = Some(plan.map_err(|error| format!("alloc {}: {error}", row.alloc.id))?);
+        }
+        attached.status = network::told(&row.alloc, &status);
+        attached.hostname = (status.netns.is_some()).then(|| status.plan.hostname.clone());
+        attached.is_new_network = status.is_new && status.netns.is_some();
+        attached.netns = status.netns;
+        let searches = site.resolver.as_ref().map(|r| r.admit(&row.alloc, status.address));
+        if has_root {
+            let searches = searches.into_iter().flatten().collect();
+            attached.etc = etc(&site, row.alloc.id.as_str(), &status.plan, searches).await?;
+        }
+    }
+    // Before this row nothing of the allocation is known: what was made would be removed by the next agent.
+    if known.as_ref() != Some(&row.network) {
+        let written = site.journal.commit(vec![Entry::Alloc(&row)]).await;
+        written.map_err(|error| error::chain(&error))?;
+    }
+    Ok((attached, row))
+}
+
+/// What the job was dispatched with.
+fn payload(row: &AllocRow) -> Vec<u8> {
+    let text = row.alloc.job.as_ref().and_then(|job| job.payload.as_deref());
+    // It was encoded by the servers.
+    base64::engine::general_purpose::STANDARD.decode(text.unwrap_or_default()).unwrap_or_default()
+}
+
+async fn build(site: &Site, dir: AllocDir, group: TaskGroup, row: &AllocRow) -> Result<(), String> {
+    let (private, payload) = (site.private_dir(&row.alloc.id), payload(row));
+    let make = move || {
+        dir.build(&group)?;
+        private.build_private(&group)?;
+        for task in group.tasks.iter().filter(|_| !payload.is_empty()) {
+            if let Some(wanted) = &task.dispatch_payload {
+                dir.put_local(&task.name, Path::new(&wanted.file), &payload)?;
+            }
+        }
+        Ok(())
+    };
+    blocking(move || make().map_err(|error: DirError| error::chain(&error))).await
+}
+
+/// The network. Asked for again after a restart of the agent, the room gives what is there.
+async fn set_up(site: &Site, row: &AllocRow) -> Result<Option<NetworkStatus>, String> {
+    let node = Arc::clone(&site.node.borrow());
+    let region = &site.settings.region;
+    let job = row.alloc.job.as_ref();
+    let env = job.map(|job| identity(&row.alloc, job, &node, region)).unwrap_or_default();
+    let names = Names { node: &node, region, env: &env };
+    let request = network::request(&row.alloc, &names).map_err(|error| error::chain(&error))?;
+    if let Some(status) = network::bare(&request) {
+        return Ok(Some(status));
+    }
+    let room = site.networks.get().await.map_err(|error| error::chain(&error))?;
+    match room {
+        Some(room) => room.setup(&request).await.map(Some).map_err(|error| error::chain(&error)),
+        None if request.mode == Mode::Host || network::is_bridged(&row.alloc) => Ok(None),
+        None => Err("network: this agent makes no networks; it must run as root".to_owned()),
+    }
+}
+
+/// Whether nothing was made: the host's network, and no port of it.
+fn is_bare(plan: &NetworkPlan) -> bool {
+    plan.attachment == Attachment::Host && plan.ports.is_empty()
+}
+
+/// Files that tasks with a root of their own see in /etc.
+async fn etc(
+    site: &Site,
+    alloc: &str,
+    plan: &NetworkPlan,
+    searches: Vec<String>,
+) -> Result<EtcFiles, String> {
+    let (dir, plan) = (etc_dir(site, alloc), plan.clone());
+    let failed =
+        |path: &Path, error: &std::io::Error| format!("`{}`: write: {error}", path.display());
+    blocking(move || {
+        let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
+        let resolvers = etc_files::HOST_RESOLV_CONFS.map(|path| read(Path::new(path)));
+        let resolvers = resolvers.each_ref().map(String::as_str);
+        let texts = etc_files::texts(&plan, &[], &resolvers, &searches);
+        std::fs::create_dir_all(&dir).map_err(|error| failed(&dir, &error))?;
+        let write = |name: &str, text: &str| {
+            let path = dir.join(name);
+            // Tasks that run see it, and must not find it empty for a moment.
+            if read(&path) != text {
+                std::fs::write(&path, text).map_err(|error| failed(&path, &error))?;
+            }
+            Ok::<PathBuf, String>(path)
+        };
+        let gateway = match &plan.attachment {
+            Attachment::Bridge { v4, .. } => Some(v4.gateway.into()),
+            Attachment::Host | Attachment::None { .. } => None,
+        };
+        Ok(EtcFiles {
+            gateway,
+            hosts: Some(write("hosts", &texts.hosts)?),
+            resolv_conf: Some(write("resolv.conf", &texts.resolv_conf)?),
+        })
+    })
+    .await
+}
+
+fn etc_dir(site: &Site, alloc: &str) -> PathBuf {
+    site.settings.state_dir.join("etc").join(alloc)
+}
+
+/// Undoes it, except for the files. Goes on after a failure and tells all of them. May be repeated.
+pub(super) async fn detach(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec<String> {
+    let network = async {
+        match site.networks.opened().await {
+            Some(room) => room.teardown(row.alloc.id.as_str()).await,
+            None => Ok(()),
+        }
+    };
+    let group = row.alloc.group().cloned().unwrap_or_default();
+    let private = site.private_dir(&row.alloc.id);
+    let unmounted = blocking(move || {
+        let failures = dir.take_secrets(&group).into_iter().chain(private.remove().err());
+        Ok(failures.map(|error| error::chain(&error)).collect::<Vec<_>>())
+    });
+    let (network, unmounted) = tokio::join!(network, unmounted);
+    let mut failures = unmounted.unwrap_or_else(|failure| vec![failure]);
+    failures.extend(network.err().map(|error| error::chain(&error)));
+    failures
+}
+
+/// Removes the files as well. May be repeated.
+pub(super) async fn remove(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec<String> {
+    let id = row.alloc.id.clone();
+    let records = site.settings.state_dir.join("tasks").join(id.as_str());
+    let etc = etc_dir(&site, id.as_str());
+    if row.alloc.job.is_none() {
+        // Nobody knows its tasks any more, so nobody else ends them.
+        site.drivers.end_unknown(&site.settings.cgroup_parent, id.as_str()).await;
+    }
+    let mut failures = detach(site, row, dir.clone()).await;
+    let removed = blocking(move || {
+        let mut failures: Vec<String> =
+            dir.remove().err().map(|error| error::chain(&error)).into_iter().collect();
+        for dir in [records, etc] {
+            let failed = remove_tree::remove(&dir).err();
+            failures.extend(failed.map(|error| format!("`{}`: remove: {error}", dir.display())));
+        }
+        Ok(failures)
+    });
+    failures.extend(removed.await.unwrap_or_else(|failure| vec![failure]));
+    failures
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|error| Err(format!("unexpected end of a worker: {error}")))
+}

@@ -1,0 +1,165 @@
+//! ◇ Makes files below a directory that tasks can write into, too: every name is resolved there, and neither `..` nor a link leads
+//! out. What it makes has the owner it was given; what is there stays as it is.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use nix::errno::Errno;
+use nix::fcntl::{AtFlags, OFlag, open, openat};
+use nix::sys::stat::{Mode, fchmod, mkdirat};
+use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
+use stead_sys::fs::{Owner, explained, open_beneath};
+
+/// A directory that is filled.
+#[derive(Debug)]
+pub(super) struct Tree {
+    root: OwnedFd,
+    owner: Option<Owner>,
+}
+
+const DIRECTORY: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
+
+impl Tree {
+    /// Makes `path` below `base` where it is missing.
+    pub(super) fn open(base: &Path, path: &Path, owner: Option<Owner>) -> io::Result<Self> {
+        let base = Self { root: open(base, DIRECTORY, Mode::empty())?, owner };
+        let root = base.reach(path)?;
+        own(&root, owner)?;
+        Ok(Self { root, owner })
+    }
+
+    /// Makes a directory.
+    pub(super) fn directory(&self, path: &Path, mode: u32) -> io::Result<()> {
+        let (parent, name) = self.parent(path)?;
+        // Whoever fills it needs to reach it.
+        self.make(&parent, name, Mode::from_bits_truncate(mode & 0o777) | Mode::S_IRWXU).map(drop)
+    }
+
+    /// Makes a file to be written and then [`Self::finish`]ed, in the place of another one.
+    pub(super) fn create(&self, path: &Path) -> io::Result<File> {
+        let (parent, name) = self.parent(path)?;
+        let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW;
+        let private = Mode::S_IRUSR | Mode::S_IWUSR;
+        let make = || openat(&parent, name, flags | OFlag::O_CLOEXEC, private);
+        replacing(&parent, name, make).map(File::from)
+    }
+
+    /// Gives a file that is written its owner and its mode.
+    pub(super) fn finish(&self, file: &File, mode: u32) -> io::Result<()> {
+        own(file, self.owner)?;
+        Ok(fchmod(file, Mode::from_bits_truncate(mode & 0o777))?)
+    }
+
+    /// Makes a link, wherever it leads: the task can make the same one.
+    pub(super) fn symlink(&self, path: &Path, target: &OsStr) -> io::Result<()> {
+        let (parent, name) = self.parent(path)?;
+        replacing(&parent, name, || symlinkat(target, &parent, name))?;
+        let Some((uid, gid)) = self.owner else { return Ok(()) };
+        let (uid, gid) = (Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
+        Ok(fchownat(&parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?)
+    }
+
+    /// Gives a file a second name.
+    pub(super) fn hard_link(&self, path: &Path, target: &Path) -> io::Result<()> {
+        let ((from, old), (parent, name)) = (self.parent(target)?, self.parent(path)?);
+        replacing(&parent, name, || linkat(&from, old, &parent, name, AtFlags::empty()))
+    }
+
+    /// The directory of `path`, made where it is missing, and the name there.
+    fn parent<'a>(&self, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {
+        let name = path.file_name().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
+        Ok((self.reach(path.parent().unwrap_or_else(|| Path::new("")))?, name))
+    }
+
+    /// Opens the directory `path`, and makes what is missing on the way.
+    fn reach(&self, path: &Path) -> io::Result<OwnedFd> {
+        // Never empty, and never absolute.
+        let path = Path::new(".").join(path.strip_prefix("/").unwrap_or(path));
+        match open_beneath(&self.root, &path, DIRECTORY, Mode::empty()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            opened => return opened.map_err(explained),
+        }
+        let (mut here, mut so_far) = (self.root.try_clone()?, PathBuf::new());
+        for part in path.components() {
+            so_far.push(part);
+            here = match open_beneath(&self.root, &so_far, DIRECTORY, Mode::empty()) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.make(&here, part.as_os_str(), Mode::from_bits_truncate(0o755))?
+                }
+                opened => opened.map_err(explained)?,
+            };
+        }
+        Ok(here)
+    }
+
+    /// Makes a directory, unless it is there, and opens it.
+    fn make(&self, parent: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd> {
+        let is_new = match mkdirat(parent, name, Mode::S_IRWXU) {
+            Err(Errno::EEXIST) => false,
+            made => made.map(|()| true)?,
+        };
+        let made = openat(parent, name, DIRECTORY | OFlag::O_NOFOLLOW, Mode::empty())?;
+        if is_new {
+            own(&made, self.owner)?;
+            // Whatever the agent's umask is.
+            fchmod(&made, mode)?;
+        }
+        Ok(made)
+    }
+}
+
+fn own(file: impl AsFd, owner: Option<Owner>) -> io::Result<()> {
+    let Some((uid, gid)) = owner else { return Ok(()) };
+    Ok(fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?)
+}
+
+/// Makes something, and once more without what has its name, unless that is a directory.
+fn replacing<T>(
+    parent: &OwnedFd,
+    name: &OsStr,
+    make: impl Fn() -> nix::Result<T>,
+) -> io::Result<T> {
+    match make() {
+        Err(Errno::EEXIST) => {
+            unlinkat(parent, name, UnlinkatFlags::NoRemoveDir)?;
+            Ok(make()?)
+        }
+        made => Ok(made?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn nothing_is_made_outside_and_what_is_there_keeps_its_mode() {
+        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = |name: &str| dir.path().join("a").join(name);
+        let tree = Tree::open(dir.path(), Path::new("a/"), None).unwrap();
+        std::os::unix::fs::symlink(other.path(), path("out")).unwrap();
+        std::fs::create_dir(path("tmp")).unwrap();
+        let open = std::fs::Permissions::from_mode(0o777);
+        std::fs::set_permissions(path("tmp"), open).unwrap();
+        for outside in ["out/x", "../../x", "tmp/../../../x"] {
+            tree.create(Path::new(outside)).unwrap_err();
+            tree.directory(Path::new(outside), 0o755).unwrap_err();
+            tree.hard_link(Path::new("y"), Path::new(outside)).unwrap_err();
+        }
+        tree.directory(Path::new("tmp"), 0o700).unwrap();
+        let mode = |name: &str| path(name).metadata().unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode("tmp"), 0o777);
+        // A link gives way to a file, and what it led to stays.
+        for name in ["out", "b/c"] {
+            tree.finish(&tree.create(Path::new(name)).unwrap(), 0o640).unwrap();
+            assert_eq!(mode(name), 0o640);
+        }
+        assert_eq!((mode("b"), std::fs::read_dir(other.path()).unwrap().count()), (0o755, 0));
+        Tree::open(dir.path(), Path::new("../x"), None).unwrap_err();
+    }
+}

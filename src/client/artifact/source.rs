@@ -1,0 +1,333 @@
+//! ◆ Where an artifact comes from, taken out of the words of go-getter, which Nomad uses:
+//! `[getter::]address[//part][?option=value&…]`, with further options beside it.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+
+use super::checksum::Sum;
+use super::format::{Format, unpacked_name};
+
+/// An artifact's source. It may hold passwords: what people may see is [`shown`].
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Source {
+    pub url: Url,
+    pub getter: Getter,
+    /// The part of the archive or repository that is wanted, name by name; `*` stands for any letters.
+    pub part: Vec<String>,
+    /// What a file is called when nothing else says so.
+    pub name: Option<String>,
+    /// How it is packed; none for a file that is taken as it is.
+    pub format: Option<Format>,
+    pub sum: Option<Sum>,
+}
+
+/// Who fetches it.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Getter {
+    Http,
+    Git {
+        /// A branch, tag or commit; none for the repository's own choice.
+        reference: Option<String>,
+        /// A private key, for SSH.
+        key: Option<Vec<u8>>,
+    },
+}
+
+/// Why a source means nothing here.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SourceError {
+    /// No scheme.
+    #[error("it names no way to fetch it: write `https://…` or `git::…`")]
+    Scheme,
+    /// No URL.
+    #[error("{0}")]
+    Url(String),
+    /// A getter of Nomad's that is not here.
+    #[error("nothing is fetched by `{0}` here; `http`, `https` and `git` work")]
+    Getter(String),
+    /// An option that cannot be read.
+    #[error("option `{name}`: {reason}")]
+    Option {
+        /// Which.
+        name: &'static str,
+        /// Why not.
+        reason: String,
+    },
+    /// A file where there are to be several.
+    #[error("mode `dir` takes an archive or a repository, and this is a file")]
+    NoDirectory,
+    /// A file without a name.
+    #[error("its URL does not name a file; say its name in options {{ filename }}")]
+    NoName,
+    /// A checksum of what has none.
+    #[error("a repository has no checksum; name a commit in options {{ ref }}")]
+    NoSum,
+}
+
+/// What may be shown of a source: no password, and no option, which may be one.
+pub(super) fn shown(source: &str) -> String {
+    let source = source.split('?').next().unwrap_or_default();
+    let Some((scheme, rest)) = source.split_once("://") else { return source.to_owned() };
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let host = host.rsplit('@').next().unwrap_or_default();
+    format!("{scheme}://{host}{path}")
+}
+
+impl Source {
+    /// Reads what a job says.
+    pub(super) fn parse(
+        text: &str,
+        options: &BTreeMap<String, String>,
+    ) -> Result<Self, SourceError> {
+        let (forced, text) = forced(text);
+        let (is_repository, text) = complete(text)?;
+        let (address, part) = split_part(&text);
+        let mut url = Url::parse(&address).map_err(|error| SourceError::Url(error.to_string()))?;
+        let asked: Vec<(String, String)> = url.query_pairs().into_owned().collect();
+        let all: BTreeMap<&str, &str> = asked
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .chain(options.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+            .collect();
+        let is_git = match (forced, url.scheme()) {
+            (Some("git"), _) | (None, "git" | "ssh") => true,
+            (None, "http" | "https") => is_repository || is_git_url(&url),
+            (Some("http" | "https"), "http" | "https") => false,
+            (forced, scheme) => {
+                return Err(SourceError::Getter(forced.unwrap_or(scheme).to_owned()));
+            }
+        };
+        let sum = all.get("checksum").map(|text| Sum::parse(text)).transpose();
+        let sum = sum.map_err(|reason| SourceError::Option { name: "checksum", reason })?;
+        if is_git {
+            if sum.is_some() {
+                return Err(SourceError::NoSum);
+            }
+            url.set_query(None);
+            let getter = git(&all)?;
+            return Ok(Self { url, getter, part, name: None, format: Some(Format::Tar), sum });
+        }
+        let own = ["archive", "checksum", "filename"];
+        let is_own = |name: &String| own.contains(&name.as_str());
+        if asked.iter().any(|(name, _)| is_own(name)) || !options.keys().all(is_own) {
+            // Only then: writing a query anew can break what it was signed with.
+            url.set_query(None);
+            let others = all.iter().filter(|(name, _)| !own.contains(name));
+            for (name, value) in others {
+                url.query_pairs_mut().append_pair(name, value);
+            }
+        }
+        let last = url.path_segments().and_then(Iterator::last).unwrap_or_default();
+        let last = percent_decode_str(last).decode_utf8_lossy().into_owned();
+        let name = all.get("filename").map_or(last.as_str(), |name| *name);
+        let format = match all.get("archive").copied().unwrap_or("true") {
+            "false" | "0" | "f" | "F" | "FALSE" | "False" => None,
+            "" | "true" | "1" | "t" | "T" | "TRUE" | "True" => Format::of(&last),
+            named => Some(Format::of(&format!(".{named}")).ok_or_else(|| {
+                let reason = format!("`{named}` is no archive that can be unpacked");
+                SourceError::Option { name: "archive", reason }
+            })?),
+        };
+        let name = Some(name).filter(|name| !name.is_empty()).map(str::to_owned);
+        Ok(Self { url, getter: Getter::Http, part, name, format, sum })
+    }
+}
+
+/// The directory that an artifact goes to, and what it is called there if it is one file.
+pub(super) type Place = (PathBuf, Option<OsString>);
+
+impl Source {
+    /// Where it goes when the job names `destination`, in Nomad's `mode`.
+    pub(super) fn place(&self, mode: &str, destination: &Path) -> Result<Place, SourceError> {
+        let is_file = matches!(self.format, None | Some(Format::File));
+        let name = || match (self.name.as_deref(), self.format) {
+            (None, _) => Err(SourceError::NoName),
+            (Some(name), Some(_)) => Ok(unpacked_name(name).into()),
+            (Some(name), None) => Ok(name.into()),
+        };
+        let is_directory = destination.as_os_str().as_encoded_bytes().ends_with(b"/");
+        match mode {
+            "dir" if is_file => Err(SourceError::NoDirectory),
+            "file" if !is_directory => {
+                let name = destination.file_name().ok_or(SourceError::NoName)?.to_owned();
+                let parent = destination.parent().map(Path::to_owned).unwrap_or_default();
+                Ok((parent, Some(name)))
+            }
+            _ if is_file || mode == "file" => Ok((destination.to_owned(), Some(name()?))),
+            _ => Ok((destination.to_owned(), None)),
+        }
+    }
+}
+
+fn is_git_url(url: &Url) -> bool {
+    Path::new(url.path()).extension().is_some_and(|end| end == "git")
+}
+
+fn forced(text: &str) -> (Option<&str>, &str) {
+    match text.split_once("::") {
+        Some((getter, rest))
+            if !getter.is_empty() && getter.chars().all(|c| c.is_ascii_alphanumeric()) =>
+        {
+            (Some(getter), rest)
+        }
+        Some(_) | None => (None, text),
+    }
+}
+
+/// Hosts whose repositories have a short name, as go-getter knows them.
+const HOSTS: [&str; 3] = ["github.com", "gitlab.com", "bitbucket.org"];
+
+/// The whole address of something that may be written short, and whether that is the name of a repository.
+fn complete(text: &str) -> Result<(bool, String), SourceError> {
+    if text.contains("://") {
+        return Ok((false, text.to_owned()));
+    }
+    let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
+    let parts: Vec<&str> = path.splitn(4, '/').collect();
+    if let [host, owner, name, rest @ ..] = &parts[..]
+        && HOSTS.contains(host)
+    {
+        let inner = rest.first().map(|rest| format!("//{}", rest.trim_start_matches('/')));
+        let name = name.trim_end_matches(".git");
+        let inner = inner.unwrap_or_default();
+        return Ok((true, format!("https://{host}/{owner}/{name}.git{inner}{query}")));
+    }
+    // As scp(1) writes it.
+    match text.split_once(':') {
+        Some((host, path)) if host.contains('@') && !host.contains('/') => {
+            Ok((true, format!("ssh://{host}/{path}")))
+        }
+        Some(_) | None => Err(SourceError::Scheme),
+    }
+}
+
+/// The address, and what it names within what is there.
+fn split_part(text: &str) -> (String, Vec<String>) {
+    let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
+    let start = path.find("://").map_or(0, |at| at + 3);
+    let Some(at) = path[start..].find("//") else { return (text.to_owned(), Vec::new()) };
+    let part = path[start + at..].split('/').filter(|name| !matches!(*name, "" | "."));
+    (format!("{}{query}", &path[..start + at]), part.map(str::to_owned).collect())
+}
+
+fn git(options: &BTreeMap<&str, &str>) -> Result<Getter, SourceError> {
+    let reference = options.get("ref").copied().filter(|reference| !reference.is_empty());
+    if reference.is_some_and(|reference| reference.starts_with('-')) {
+        let reason = "it begins with `-`".to_owned();
+        return Err(SourceError::Option { name: "ref", reason });
+    }
+    let key = options.get("sshkey").copied().map(|key| {
+        // go-getter: in base64, in the alphabet of URLs or the other one.
+        let key = key.trim().replace('-', "+").replace('_', "/");
+        data_encoding::BASE64.decode(key.as_bytes())
+    });
+    let key = key.transpose().map_err(|error| SourceError::Option {
+        name: "sshkey",
+        reason: format!("it is not in base64: {error}"),
+    })?;
+    Ok(Getter::Git { reference: reference.map(str::to_owned), key })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Source, SourceError> {
+        Source::parse(text, &BTreeMap::new())
+    }
+
+    #[test]
+    fn a_file_is_fetched_from_its_url() {
+        let source = parse("https://example.com/a%20b.bin?token=x%2Fy").unwrap();
+        assert_eq!(source.url.as_str(), "https://example.com/a%20b.bin?token=x%2Fy");
+        assert_eq!((source.name.as_deref(), source.format), (Some("a b.bin"), None));
+        let options = [("filename", "b"), ("archive", "false"), ("version", "1")];
+        let options = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let source = Source::parse("http::https://example.com/a.zip?x=1", &options).unwrap();
+        assert_eq!(source.url.as_str(), "https://example.com/a.zip?version=1&x=1");
+        assert_eq!((source.name.as_deref(), source.format), (Some("b"), None));
+    }
+
+    #[test]
+    fn a_part_of_an_archive_follows_two_slashes() {
+        let source = parse("https://example.com/a-1.0.tar.gz//a-*/bin/?archive=tgz").unwrap();
+        assert_eq!(source.url.as_str(), "https://example.com/a-1.0.tar.gz");
+        assert_eq!(
+            (source.part, source.format),
+            (vec!["a-*".into(), "bin".into()], Some(Format::Tar))
+        );
+    }
+
+    #[test]
+    fn a_file_is_called_as_mode_and_destination_say() {
+        for (source, mode, destination, placed) in [
+            ("https://a/b.bin", "any", "local/", Ok(("local/", Some("b.bin")))),
+            ("https://a/b.gz", "any", "local/x", Ok(("local/x", Some("b")))),
+            ("https://a/b.zip", "any", "local/x", Ok(("local/x", None))),
+            ("https://a/b.bin", "file", "local/x", Ok(("local", Some("x")))),
+            ("https://a/b.bin", "file", "local/", Ok(("local/", Some("b.bin")))),
+            ("https://a/b.zip", "file", "local/x", Ok(("local", Some("x")))),
+            ("https://a/b.bin", "dir", "local/x", Err(SourceError::NoDirectory)),
+            ("https://a/", "any", "local/", Err(SourceError::NoName)),
+        ] {
+            let found = parse(source).unwrap().place(mode, Path::new(destination));
+            let placed = placed.map(|(path, name)| (path.into(), name.map(Into::into)));
+            assert_eq!(found, placed, "{source} {mode} {destination}");
+        }
+    }
+
+    #[test]
+    fn repositories_have_short_names() {
+        for (text, url, part) in [
+            ("git::https://example.com/a", "https://example.com/a", ""),
+            ("https://example.com/a.git?ref=v1", "https://example.com/a.git", ""),
+            ("github.com/owner/name", "https://github.com/owner/name.git", ""),
+            (
+                "github.com/owner/name//sub/dir?ref=v1",
+                "https://github.com/owner/name.git",
+                "sub/dir",
+            ),
+            ("git::git@github.com:owner/name", "ssh://git@github.com/owner/name", ""),
+        ] {
+            let source = parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+            assert_eq!(
+                (source.url.as_str(), source.part.join("/")),
+                (url, part.to_owned()),
+                "{text}"
+            );
+            let Getter::Git { reference, .. } = source.getter else { panic!("{text}") };
+            assert_eq!(reference.is_some(), text.contains("ref="), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_fetched_is_refused() {
+        for (text, told) in [
+            ("local.txt", "no way to fetch it"),
+            ("file:///etc/shadow", "by `file`"),
+            ("s3::https://s3.amazonaws.com/a/b", "by `s3`"),
+            ("git::https://a/b?ref=--upload-pack=x", "`ref`: it begins"),
+            ("https://a/b?checksum=sha256:00", "`checksum`"),
+            ("https://a/b?archive=rar", "`rar` is no archive"),
+            ("https://", "host"),
+        ] {
+            let error = parse(text).err().unwrap_or_else(|| panic!("{text}")).to_string();
+            assert!(error.contains(told), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn passwords_are_not_shown() {
+        for (text, seen) in [
+            ("https://me:secret@example.com/a?token=x", "https://example.com/a"),
+            ("git::https://me@example.com", "git::https://example.com"),
+            ("git@github.com:a/b", "git@github.com:a/b"),
+        ] {
+            assert_eq!(shown(text), seen);
+        }
+    }
+}

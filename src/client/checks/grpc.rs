@@ -1,0 +1,106 @@
+//! ◇ gRPC's health protocol (`grpc.health.v1.Health/Check`): one small message each way.
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use http::{HeaderMap, Method, Request};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use stead_sys::error;
+
+use super::probe::{GrpcProbe, Outcome, connect, driven};
+use super::tls::Trust;
+
+/// An answer is a few bytes.
+const LONGEST: usize = 4 * 1024;
+
+pub(super) async fn ask(probe: &GrpcProbe, trust: &Trust) -> Result<Outcome, String> {
+    let failed = |error: &(dyn std::error::Error + 'static)| {
+        format!("{}: gRPC: {}", probe.address, error::chain(error))
+    };
+    let scheme = if probe.tls.is_some() { "https" } else { "http" };
+    let request = Request::builder()
+        .method(Method::POST)
+        .uri(format!("{scheme}://{}/grpc.health.v1.Health/Check", probe.address))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(Full::new(question(&probe.service)))
+        .map_err(|error| failed(&error))?;
+    let stream = connect(&probe.address, probe.tls.as_ref(), trust).await?;
+    let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+    let (mut sender, connection) = shaken.map_err(|error| failed(&error))?;
+    let answered = async {
+        let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
+        let head = response.headers().clone();
+        let body = Limited::new(response.into_body(), LONGEST).collect().await;
+        let body = body.map_err(|error| failed(&*error))?;
+        let trailers = body.trailers().cloned().unwrap_or_default();
+        Ok(judge(&head, &trailers, &body.to_bytes()))
+    };
+    driven(connection, answered).await
+}
+
+/// `HealthCheckRequest { service = 1 }`, framed: not compressed, its length, the message.
+fn question(service: &str) -> Bytes {
+    let mut message = BytesMut::new();
+    if !service.is_empty() {
+        message.put_u8(0x0a);
+        let mut length = service.len();
+        while length >= 0x80 {
+            message.put_u8(u8::try_from(length & 0x7f).unwrap_or_default() | 0x80);
+            length >>= 7;
+        }
+        message.put_u8(u8::try_from(length).unwrap_or_default());
+        message.put_slice(service.as_bytes());
+    }
+    let mut framed = BytesMut::new();
+    framed.put_u8(0);
+    framed.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+    framed.put(message);
+    framed.freeze()
+}
+
+/// The status of the call is in the trailers, or in the head of an answer without a body.
+fn judge(head: &HeaderMap, trailers: &HeaderMap, body: &[u8]) -> Outcome {
+    let field = |name: &str| {
+        let value = trailers.get(name).or_else(|| head.get(name));
+        value.and_then(|value| value.to_str().ok()).unwrap_or_default()
+    };
+    match field("grpc-status") {
+        "0" => {}
+        code => return Outcome::bad(format!("grpc-status {code}: {}", field("grpc-message"))),
+    }
+    // `HealthCheckResponse { status = 1 }`; UNKNOWN, which is 0, is left out.
+    match body.get(5..) {
+        Some([0x08, 1, ..]) => Outcome { well: true, code: 0, output: "grpc ok".to_owned() },
+        Some([0x08, 2, ..]) => Outcome::bad("NOT_SERVING"),
+        Some([0x08, 3, ..]) => Outcome::bad("SERVICE_UNKNOWN"),
+        Some(_) | None => Outcome::bad("UNKNOWN"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_protobuf() {
+        assert_eq!(&question("")[..], [0, 0, 0, 0, 0]);
+        assert_eq!(&question("ab")[..], [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
+        let long = question(&"x".repeat(300));
+        assert_eq!(&long[..8], [0, 0, 0, 1, 47, 0x0a, 0xac, 2]);
+    }
+
+    #[test]
+    fn only_serving_is_well() {
+        let status = |code: &str| {
+            let mut trailers = HeaderMap::new();
+            trailers.insert("grpc-status", code.parse().unwrap());
+            trailers
+        };
+        let none = HeaderMap::new();
+        assert!(judge(&none, &status("0"), &[0, 0, 0, 0, 2, 8, 1]).well);
+        assert_eq!(judge(&none, &status("0"), &[0, 0, 0, 0, 2, 8, 2]).output, "NOT_SERVING");
+        assert_eq!(judge(&status("12"), &none, &[]).output, "grpc-status 12: ");
+        assert!(!judge(&none, &status("0"), &[0, 0, 0, 0, 0]).well);
+    }
+}

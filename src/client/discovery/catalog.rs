@@ -1,0 +1,73 @@
+//! ◆ The instances of a service that others may be sent to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use stead_model::{Allocation, CheckStatus, ClientStatus, ServiceRegistration};
+
+/// What of `allocs` may be used: everything they offer whose checks pass, unless their node is not heard of.
+fn usable<'a>(
+    allocs: impl IntoIterator<Item = &'a Arc<Allocation>>,
+) -> impl Iterator<Item = ServiceRegistration> {
+    let heard = |alloc: &&Arc<Allocation>| alloc.client_status != ClientStatus::Unknown;
+    let allocs = allocs.into_iter().filter(heard);
+    allocs
+        .flat_map(|alloc| alloc.service_registrations())
+        .filter(|service| service.status == CheckStatus::Success)
+}
+
+/// The instances of service `name` among `allocs`, those that offer it, by id.
+pub fn instances<'a>(
+    allocs: impl IntoIterator<Item = &'a Arc<Allocation>>,
+    name: &str,
+) -> Vec<ServiceRegistration> {
+    let mut found: Vec<_> = usable(allocs).filter(|s| s.service_name == name).collect();
+    found.sort_by(|a, b| a.id.cmp(&b.id));
+    found
+}
+
+/// The names of all services that `allocs` offer, each with the tags of its instances.
+pub fn names<'a>(
+    allocs: impl IntoIterator<Item = &'a Arc<Allocation>>,
+) -> BTreeMap<String, BTreeSet<String>> {
+    let mut names: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for service in usable(allocs) {
+        names.entry(service.service_name).or_default().extend(service.tags);
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_model::Registration;
+
+    use super::*;
+
+    fn alloc(id: &str, heard: bool, services: &[(&str, &str, CheckStatus)]) -> Arc<Allocation> {
+        let service = |(name, tag, status): &(&str, &str, CheckStatus)| Registration {
+            id: format!("{id}-{name}"),
+            name: (*name).to_owned(),
+            tags: vec![(*tag).to_owned()],
+            status: *status,
+            ..Registration::default()
+        };
+        let client_status = if heard { ClientStatus::Running } else { ClientStatus::Unknown };
+        let services = services.iter().map(service).collect();
+        Arc::new(Allocation { id: id.into(), client_status, services, ..Allocation::default() })
+    }
+
+    #[test]
+    fn nobody_is_sent_to_what_does_not_pass_or_is_not_heard_of() {
+        use CheckStatus::{Failure, Pending, Success};
+        let allocs = [
+            alloc("b", true, &[("web", "blue", Success), ("admin", "x", Failure)]),
+            alloc("c", true, &[("web", "green", Pending)]),
+            alloc("d", false, &[("web", "red", Success)]),
+            alloc("a", true, &[("web", "white", Success)]),
+        ];
+        let ids: Vec<_> = instances(&allocs, "web").into_iter().map(|s| s.id).collect();
+        assert_eq!(ids, ["a-web", "b-web"]);
+        let tags = ["blue", "white"].map(str::to_owned).into();
+        assert_eq!(names(&allocs), [("web".to_owned(), tags)].into());
+    }
+}

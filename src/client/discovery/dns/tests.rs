@@ -1,0 +1,212 @@
+//! Questions over real sockets of loopback, answered from a small world.
+
+use std::io::ErrorKind;
+
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::A;
+use hickory_proto::rr::{Name, RData, RecordType};
+use stead_sys::tasks::Stop;
+
+use super::*;
+
+/// A service `web` of the namespace `team`, and one resolver for the rest.
+#[derive(Debug)]
+struct Team {
+    web: Option<Vec<Instance>>,
+    resolver: Option<SocketAddr>,
+}
+
+impl Surroundings for Team {
+    fn namespace(&self, asker: IpAddr) -> String {
+        assert!(asker.is_loopback());
+        "team".to_owned()
+    }
+
+    fn instances(
+        &self,
+        service: String,
+        namespace: String,
+    ) -> BoxFuture<'_, Option<Vec<Instance>>> {
+        let is_web = service.eq_ignore_ascii_case("web") && namespace == "team";
+        Box::pin(async move { if is_web { self.web.clone() } else { Some(Vec::new()) } })
+    }
+
+    fn resolvers(&self) -> Vec<SocketAddr> {
+        self.resolver.into_iter().collect()
+    }
+}
+
+fn instance(address: &str, port: u16) -> Instance {
+    Instance { address: address.to_owned(), port }
+}
+
+fn domain() -> Domain {
+    Domain::parse("stead").unwrap()
+}
+
+/// A server that ends with this value.
+struct Served {
+    address: SocketAddr,
+    tasks: Tasks,
+}
+
+impl Served {
+    async fn start(web: Option<Vec<Instance>>, resolver: Option<SocketAddr>) -> Self {
+        Self::of("stead", web, resolver).await
+    }
+
+    async fn of(domain: &str, web: Option<Vec<Instance>>, resolver: Option<SocketAddr>) -> Self {
+        // A port that is free for datagrams may be taken for connections.
+        let listener = loop {
+            match Listener::bind(0).await {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+                bound => break bound.unwrap(),
+            }
+        };
+        let address = (Ipv4Addr::LOCALHOST, listener.port()).into();
+        let tasks = Tasks::new("dns", &Stop::new());
+        let domain = Domain::parse(domain).unwrap();
+        listener.serve(domain, Arc::new(Team { web, resolver }), &tasks);
+        Self { address, tasks }
+    }
+
+    async fn ask(&self, name: &str, kind: RecordType, transport: Transport) -> Message {
+        let question = question(name, kind);
+        let answer = forward::ask(&[self.address], &question, transport).await.unwrap();
+        let answer = Message::from_vec(&answer).unwrap();
+        assert_eq!(answer.metadata.id, 7);
+        assert_eq!(answer.metadata.message_type, MessageType::Response);
+        answer
+    }
+
+    /// The addresses, or why there are none.
+    async fn addresses(&self, name: &str, kind: RecordType) -> Result<Vec<String>, ResponseCode> {
+        let answer = self.ask(name, kind, Transport::Udp).await;
+        if answer.metadata.response_code != ResponseCode::NoError {
+            return Err(answer.metadata.response_code);
+        }
+        assert!(answer.answers.iter().all(|record| record.ttl == 0));
+        let has_authority = answer.authorities.iter().any(|r| r.record_type() == RecordType::SOA);
+        assert_eq!(answer.answers.is_empty(), has_authority);
+        Ok(answer.answers.iter().map(|record| record.data.to_string()).collect())
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.tasks.stop_token().cancel();
+    }
+}
+
+fn question(name: &str, kind: RecordType) -> Vec<u8> {
+    let mut message = Message::new(7, MessageType::Query, OpCode::Query);
+    message.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
+    message.to_vec().unwrap()
+}
+
+#[tokio::test]
+async fn a_service_is_found_in_each_form_of_its_name() {
+    let web = vec![instance("192.0.2.1", 80), instance("192.0.2.1", 81), instance("fd00::1", 80)];
+    let served = Served::start(Some(web), None).await;
+    for name in ["web.team.service.stead.", "web.service.stead.", "WEB.team.Service.STEAD."] {
+        assert_eq!(served.addresses(name, RecordType::A).await.unwrap(), ["192.0.2.1"]);
+        assert_eq!(served.addresses(name, RecordType::AAAA).await.unwrap(), ["fd00::1"]);
+    }
+    // It is there, and has nothing of that kind: who looks for both families must not think it is gone.
+    let none: [&str; 0] = [];
+    assert_eq!(served.addresses("web.service.stead.", RecordType::MX).await.unwrap(), none);
+    assert_eq!(served.addresses("service.stead.", RecordType::A).await.unwrap(), none);
+    for name in ["db.team.service.stead.", "web.other.service.stead.", "web.stead."] {
+        let missing = served.addresses(name, RecordType::A).await;
+        assert_eq!(missing, Err(ResponseCode::NXDomain), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn an_srv_record_points_to_a_name_that_has_the_address() {
+    let web = vec![instance("192.0.2.1", 8080), instance("db.example.com", 5432)];
+    let served = Served::start(Some(web), None).await;
+    let answer = served.ask("web.service.stead.", RecordType::SRV, Transport::Udp).await;
+    let mut found = Vec::new();
+    for record in &answer.answers {
+        let RData::SRV(service) = &record.data else { panic!("{record}") };
+        found.push((service.target.to_string(), service.port));
+    }
+    found.sort();
+    let of_address = "c0000201.addr.stead.".to_owned();
+    assert_eq!(found, [(of_address.clone(), 8080), ("db.example.com.".to_owned(), 5432)]);
+    assert_eq!(answer.additionals.len(), 1);
+    assert_eq!(served.addresses(&of_address, RecordType::A).await.unwrap(), ["192.0.2.1"]);
+}
+
+#[tokio::test]
+async fn what_does_not_fit_a_datagram_is_had_over_a_connection() {
+    let web = (0..200).map(|n| instance(&format!("192.0.2.{n}"), 80)).collect();
+    let served = Served::start(Some(web), None).await;
+    let part = served.ask("web.service.stead.", RecordType::A, Transport::Udp).await;
+    assert!(part.metadata.truncation && part.answers.len() < 40, "{}", part.answers.len());
+    let whole = served.ask("web.service.stead.", RecordType::A, Transport::Tcp).await;
+    assert!(!whole.metadata.truncation);
+    assert_eq!(whole.answers.len(), 200);
+}
+
+#[tokio::test]
+async fn when_nobody_can_say_the_answer_is_a_failure_and_not_that_there_is_nothing() {
+    let served = Served::start(None, None).await;
+    for name in ["web.service.stead.", "example.com."] {
+        let answer = served.addresses(name, RecordType::A).await;
+        assert_eq!(answer, Err(ResponseCode::ServFail), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn other_names_are_passed_on_as_they_are() {
+    // What is foreign to the one is the other's own.
+    let other = Served::start(Some(vec![instance("192.0.2.9", 80)]), None).await;
+    let served = Served::of("elsewhere", None, Some(other.address)).await;
+    for transport in [Transport::Udp, Transport::Tcp] {
+        let answer = served.ask("web.service.stead.", RecordType::A, transport).await;
+        assert_eq!(answer.answers[0].data, RData::A(A::new(192, 0, 2, 9)));
+    }
+}
+
+#[test]
+fn an_answer_is_at_most_as_long_as_who_asks_says() {
+    let mut message = Message::from_vec(&question("web.service.stead.", RecordType::A)).unwrap();
+    let limit = |message: &Message| match question::read(&message.to_vec().unwrap(), &domain()) {
+        question::Packet::Own(question) => question.limit(Transport::Udp),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(limit(&message), 512);
+    for (said, kept) in [(100, 512), (1000, 1000), (4096, 1232)] {
+        let mut edns = Edns::new();
+        edns.set_max_payload(said);
+        message.set_edns(edns);
+        assert_eq!(limit(&message), kept);
+    }
+}
+
+#[test]
+fn an_answer_is_never_answered() {
+    let message = Message::response(7, OpCode::Query);
+    let read = question::read(&message.to_vec().unwrap(), &domain());
+    assert!(matches!(read, question::Packet::Noise));
+    assert!(matches!(question::read(&[0; 5], &domain()), question::Packet::Noise));
+    // It asks nothing. The network room finds out with it whether questions arrive.
+    assert!(matches!(question::read(&[0; 12], &domain()), question::Packet::Refused(_)));
+}
+
+#[tokio::test]
+async fn a_service_at_a_host_has_the_addresses_of_that() {
+    // Another server of ours plays the one that knows the host.
+    let host = vec![instance("192.0.2.9", 5432)];
+    let world = Served::of("example.com", Some(host), None).await;
+    let web = vec![instance("web.team.service.example.com", 5432)];
+    let served = Served::start(Some(web.clone()), Some(world.address)).await;
+    let found = served.addresses("web.service.stead.", RecordType::A).await.unwrap();
+    assert_eq!(found, ["web.team.service.example.com.", "192.0.2.9"]);
+    // Who cannot ask learns the name at least.
+    let served = Served::start(Some(web), None).await;
+    let found = served.addresses("web.service.stead.", RecordType::AAAA).await.unwrap();
+    assert_eq!(found, ["web.team.service.example.com."]);
+}

@@ -1,0 +1,355 @@
+//! ◇ What an allocation and this machine use, in the shape of Nomad's API.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Serialize;
+use stead_driver::TaskStats;
+use stead_model::Timestamp;
+
+use crate::alloc::handle::AllocLine;
+use crate::context;
+use crate::task::handle::TaskLine;
+
+/// Where the kernel counts the time of each processor (`proc(5)`).
+const STAT: &str = "/proc/stat";
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(path).unwrap_or_default()
+}
+
+/// The counters of the processors.
+pub(super) fn counters() -> String {
+    read(STAT)
+}
+
+/// What the tasks of an allocation have used since they were started.
+pub(super) type Counters = BTreeMap<String, TaskStats>;
+
+/// What an allocation uses.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AllocUsage {
+    /// Of all tasks together.
+    pub resource_usage: Usage,
+    /// Of each.
+    pub tasks: BTreeMap<String, TaskUsage>,
+    /// When it was measured.
+    pub timestamp: Timestamp,
+}
+
+/// What a task uses.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TaskUsage {
+    /// Of all its processes.
+    pub resource_usage: Usage,
+    /// When it was measured.
+    pub timestamp: Timestamp,
+    /// Of each process: nothing but the number is known.
+    pub pids: Option<BTreeMap<String, Usage>>,
+}
+
+/// Processor and memory.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Usage {
+    /// Memory.
+    pub memory_stats: MemoryStats,
+    /// Processor.
+    pub cpu_stats: CpuStats,
+    /// Devices.
+    pub device_stats: Vec<serde_json::Value>,
+}
+
+/// Bytes of memory.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct MemoryStats {
+    #[serde(rename = "RSS")]
+    pub rss: u64,
+    pub cache: u64,
+    pub swap: u64,
+    pub mapped_file: u64,
+    pub usage: u64,
+    pub max_usage: u64,
+    pub kernel_usage: u64,
+    pub kernel_max_usage: u64,
+    pub measured: Option<Vec<&'static str>>,
+}
+
+/// Processor time, as a share of one core in percent and in MHz.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CpuStats {
+    pub system_mode: f64,
+    pub user_mode: f64,
+    pub total_ticks: f64,
+    pub throttled_periods: u64,
+    pub throttled_time: u64,
+    pub percent: f64,
+    pub measured: Option<Vec<&'static str>>,
+}
+
+/// Between two readings of the processor: nobody measures while nobody asks.
+pub(super) const BETWEEN: Duration = Duration::from_millis(100);
+
+/// What the tasks of an allocation have used so far.
+pub(super) fn so_far(line: &AllocLine) -> Counters {
+    let read = |(name, line): (&String, &TaskLine)| {
+        let handle = line.view.borrow().handle.clone()?;
+        Some((name.clone(), handle.stats().ok()?))
+    };
+    line.tasks.iter().filter_map(read).collect()
+}
+
+/// What the tasks of an allocation use, or one of them: their share of the processor from `before` to `now`.
+pub(super) fn alloc(
+    line: &AllocLine,
+    task: Option<&str>,
+    core_mhz: i64,
+    (before, now): (&Counters, &Counters),
+) -> AllocUsage {
+    let timestamp = context::now();
+    let mut usage = AllocUsage { timestamp, ..AllocUsage::default() };
+    for (name, line) in line.tasks.iter().filter(|(name, _)| task.is_none_or(|t| t == *name)) {
+        let Some(stats) = now.get(name) else { continue };
+        // One that was started again since counts from its beginning.
+        let before = before.get(name).filter(|before| before.cpu_total <= stats.cpu_total);
+        let since = before.map_or_else(|| line.view.borrow().state.started_at.0, |one| one.at);
+        let before = before.cloned().unwrap_or_default();
+        let own = of_task(stats, &before, stats.at.saturating_sub(since).max(1), core_mhz);
+        add(&mut usage.resource_usage, &own);
+        let pids = stats.pids.iter().map(|pid| (pid.to_string(), Usage::default())).collect();
+        let told = TaskUsage { resource_usage: own, timestamp, pids: Some(pids) };
+        usage.tasks.insert(name.clone(), told);
+    }
+    usage
+}
+
+#[expect(clippy::cast_precision_loss, reason = "percentages need no 53 bits")]
+fn of_task(stats: &TaskStats, before: &TaskStats, nanos: i64, core_mhz: i64) -> Usage {
+    let share = |now: u64, before: u64| now.saturating_sub(before) as f64 / nanos as f64 * 100.0;
+    let total = share(stats.cpu_total, before.cpu_total);
+    Usage {
+        memory_stats: MemoryStats {
+            rss: stats.memory_rss,
+            cache: stats.memory_cache,
+            swap: stats.memory_swap,
+            usage: stats.memory_usage,
+            max_usage: stats.memory_max_usage,
+            kernel_usage: stats.memory_kernel,
+            measured: Some(vec!["RSS", "Cache", "Swap", "Usage", "Max Usage", "Kernel Usage"]),
+            ..MemoryStats::default()
+        },
+        cpu_stats: CpuStats {
+            system_mode: share(stats.cpu_system, before.cpu_system),
+            user_mode: share(stats.cpu_user, before.cpu_user),
+            percent: total,
+            total_ticks: total / 100.0 * core_mhz as f64,
+            throttled_periods: stats.throttled_periods,
+            throttled_time: stats.throttled_time,
+            measured: Some(vec![
+                "System Mode",
+                "User Mode",
+                "Percent",
+                "Throttled Periods",
+                "Throttled Time",
+            ]),
+        },
+        device_stats: Vec::new(),
+    }
+}
+
+fn add(sum: &mut Usage, own: &Usage) {
+    let (all, one) = (&mut sum.memory_stats, &own.memory_stats);
+    all.rss += one.rss;
+    all.cache += one.cache;
+    all.swap += one.swap;
+    all.usage += one.usage;
+    all.max_usage += one.max_usage;
+    all.kernel_usage += one.kernel_usage;
+    all.measured.clone_from(&one.measured);
+    let (all, one) = (&mut sum.cpu_stats, &own.cpu_stats);
+    all.system_mode += one.system_mode;
+    all.user_mode += one.user_mode;
+    all.percent += one.percent;
+    all.total_ticks += one.total_ticks;
+    all.throttled_periods += one.throttled_periods;
+    all.throttled_time += one.throttled_time;
+    all.measured.clone_from(&one.measured);
+}
+
+/// What the machine uses.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HostUsage {
+    pub memory: HostMemory,
+    #[serde(rename = "CPU")]
+    pub cpu: Vec<CoreUsage>,
+    pub disk_stats: Vec<DiskUsage>,
+    pub alloc_dir_stats: DiskUsage,
+    pub device_stats: Option<Vec<serde_json::Value>>,
+    pub uptime: u64,
+    #[serde(rename = "CPUTicksConsumed")]
+    pub cpu_ticks_consumed: f64,
+    pub timestamp: Timestamp,
+}
+
+/// A processor, in percent of its time.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CoreUsage {
+    #[serde(rename = "CPU")]
+    pub cpu: String,
+    pub user: f64,
+    pub system: f64,
+    pub idle: f64,
+    pub total_percent: f64,
+    pub total_ticks: f64,
+}
+
+/// Bytes of memory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HostMemory {
+    pub total: u64,
+    pub available: u64,
+    pub used: u64,
+    pub free: u64,
+}
+
+/// A file system.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DiskUsage {
+    pub device: String,
+    pub mountpoint: String,
+    pub size: u64,
+    pub used: u64,
+    pub available: u64,
+    pub used_percent: f64,
+    pub inodes_used_percent: f64,
+}
+
+/// Measures the machine. The processors' numbers are means between two texts of `/proc/stat`.
+pub(super) fn host(alloc_dir: &Path, core_mhz: i64, (before, now): (&str, &str)) -> HostUsage {
+    let memory_info = read("/proc/meminfo");
+    let bytes = |name: &str| {
+        let line = memory_info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        line.and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok())
+            .unwrap_or(0)
+            * 1024
+    };
+    let (total, free) = (bytes("MemTotal"), bytes("MemFree"));
+    let used =
+        total.saturating_sub(free + bytes("Buffers") + bytes("Cached") + bytes("SReclaimable"));
+    let (cpu, cpu_ticks_consumed) = processors(before, now, core_mhz);
+    let mut disk_stats = vec![disk(Path::new("/")), disk(alloc_dir)];
+    disk_stats.dedup_by(|one, other| one.device == other.device);
+    let uptime = read("/proc/uptime");
+    let uptime = uptime.split('.').next().and_then(|secs| secs.parse().ok()).unwrap_or(0);
+    HostUsage {
+        memory: HostMemory { total, available: bytes("MemAvailable"), used, free },
+        cpu,
+        disk_stats,
+        // Nomad: of which disk is not said.
+        alloc_dir_stats: DiskUsage {
+            device: String::new(),
+            mountpoint: String::new(),
+            ..disk(alloc_dir)
+        },
+        device_stats: None,
+        uptime,
+        cpu_ticks_consumed,
+        timestamp: context::now(),
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "percentages need no 53 bits")]
+fn processors(before: &str, now: &str, core_mhz: i64) -> (Vec<CoreUsage>, f64) {
+    let mut ticks = 0.0;
+    let times = |line: &str| -> Vec<f64> {
+        line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect()
+    };
+    let one = |line: &str| -> Option<CoreUsage> {
+        let name = line.split_whitespace().next();
+        let name = name.filter(|name| name.starts_with("cpu") && name.len() > 3)?;
+        let old = before.lines().find(|old| old.split_whitespace().next() == Some(name));
+        let (new, old) = (times(line), old.map(times).unwrap_or_default());
+        let at = |n: usize| {
+            (new.get(n).copied().unwrap_or(0.0) - old.get(n).copied().unwrap_or(0.0)).max(0.0)
+        };
+        let all: f64 = (0..8).map(at).sum::<f64>().max(1.0);
+        let percent = |time: f64| time / all * 100.0;
+        let busy = percent(all - at(3) - at(4));
+        let mhz = busy / 100.0 * core_mhz as f64;
+        ticks += mhz;
+        Some(CoreUsage {
+            cpu: name.to_owned(),
+            user: percent(at(0)),
+            system: percent(at(2)),
+            idle: percent(at(3)),
+            total_percent: busy,
+            total_ticks: mhz,
+        })
+    };
+    let list = now.lines().filter_map(one).collect();
+    (list, ticks)
+}
+
+#[expect(clippy::cast_precision_loss, reason = "percentages need no 53 bits")]
+fn disk(path: &Path) -> DiskUsage {
+    let (device, mountpoint) = mounted(&read("/proc/self/mounts"), path);
+    let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return DiskUsage::default() };
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
+    let share = |part: u64, whole: u64| part as f64 / whole.max(1) as f64 * 100.0;
+    let used = bytes(stat.blocks().saturating_sub(stat.blocks_free()));
+    let (size, available) = (bytes(stat.blocks()), bytes(stat.blocks_available()));
+    let inodes = stat.files().saturating_sub(stat.files_free());
+    DiskUsage {
+        device,
+        mountpoint,
+        size,
+        used,
+        available,
+        used_percent: share(used, used + available),
+        inodes_used_percent: share(inodes, stat.files()),
+    }
+}
+
+/// The device that holds `path` and where it is mounted, by the lines of `proc_pid_mounts(5)`. Of several at one place the last is seen.
+fn mounted(mounts: &str, path: &Path) -> (String, String) {
+    let mounts = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ');
+        Some((fields.next()?, fields.next()?))
+    });
+    let held = mounts.filter(|(_, at)| path.starts_with(at));
+    let nearest = held.max_by_key(|(_, at)| at.len()).unwrap_or_default();
+    (nearest.0.to_owned(), nearest.1.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_on_the_disk_that_is_mounted_nearest_above_it() {
+        let mounts = "/dev/sda1 / ext4 rw 0 0\ntmpfs /var/lib tmpfs rw 0 0\n/dev/sdb1 /var/lib ext4 rw 0 0\n/dev/sdc1 /var/lib/steady ext4 rw 0 0\n";
+        let on = |path: &str| mounted(mounts, Path::new(path)).0;
+        assert_eq!([on("/"), on("/var/lib/stead/alloc")], ["/dev/sda1", "/dev/sdb1"]);
+        assert_eq!(mounted("", Path::new("/")), <(String, String)>::default());
+    }
+
+    #[test]
+    #[expect(clippy::float_cmp, reason = "these numbers are exact")]
+    fn the_processors_are_as_busy_as_they_were_between_two_readings() {
+        let before = "cpu  9 9 9 9\ncpu0 1000 0 1000 8000 0 0 0 0\n";
+        let now = "cpu  9 9 9 9\ncpu0 1020 0 1005 8075 0 0 0 0\nintr 1\n";
+        let (list, ticks) = processors(before, now, 2000);
+        assert_eq!(list.len(), 1);
+        assert_eq!((list[0].total_percent, ticks), (25.0, 500.0));
+        assert_eq!(processors("", before, 2000).0[0].idle, 80.0);
+    }
+}

@@ -1,0 +1,74 @@
+//! ◇ What a node finds on its own machine, before it speaks to anybody. It takes a while, and the servers need none of it.
+
+use std::collections::BTreeMap;
+
+use stead_driver::Drivers;
+use stead_model::Node;
+
+use super::config::ClientConfig;
+use super::fingerprint::{self, Fingerprint};
+use super::identity::Identity;
+use super::journal::{self, Journal, Recovered};
+use super::metadata::Metadata;
+use super::{Parts, StartError, context, node};
+
+/// A node that is ready to begin.
+#[derive(Debug)]
+pub struct Prepared {
+    pub(crate) config: ClientConfig,
+    pub(crate) parts: Parts,
+    pub(crate) identity: Identity,
+    pub(crate) meta: Metadata,
+    pub(crate) journal: (Journal, journal::Writer, Recovered),
+    pub(crate) node: Node,
+}
+
+impl Prepared {
+    /// Reads what an earlier agent left, and looks at the machine. Waits for the disk.
+    pub fn new(mut config: ClientConfig, parts: Parts) -> Result<Self, StartError> {
+        make_dirs(&config)?;
+        let identity = Identity::load(&config.state_dir).map_err(StartError::Identity)?;
+        let meta = metadata(&mut config)?;
+        let journal = Journal::open(&config.state_dir.join("client.db"));
+        let journal = journal.map_err(StartError::Journal)?;
+        let found = fingerprint::look(&config);
+        let node = look(&config, &identity, &found, &parts.drivers);
+        Ok(Self { config, parts, identity, meta, journal, node })
+    }
+}
+
+/// What was configured, and what people said since.
+fn metadata(config: &mut ClientConfig) -> Result<Metadata, StartError> {
+    let configured = std::mem::take(&mut config.meta);
+    let meta = Metadata::load(&config.state_dir, configured).map_err(StartError::Metadata)?;
+    config.meta = meta.all();
+    Ok(meta)
+}
+
+fn make_dirs(config: &ClientConfig) -> Result<(), StartError> {
+    for (dir, mode) in [(&config.state_dir, 0o700), (&config.alloc_dir, 0o711)] {
+        make_dir(dir, mode).map_err(|source| StartError::Dir { path: dir.clone(), source })?;
+    }
+    Ok(())
+}
+
+fn make_dir(path: &std::path::Path, mode: u32) -> std::io::Result<()> {
+    use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+    std::fs::DirBuilder::new().recursive(true).mode(mode).create(path)?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
+}
+
+/// The node as it is now.
+fn look(
+    config: &ClientConfig,
+    identity: &Identity,
+    found: &Fingerprint,
+    drivers: &Drivers,
+) -> Node {
+    let drivers: BTreeMap<String, stead_driver::Fingerprint> = drivers
+        .names()
+        .into_iter()
+        .filter_map(|name| Some((name.to_owned(), drivers.get(name).ok()?.fingerprint())))
+        .collect();
+    node::node(config, identity, found, &drivers, context::now())
+}

@@ -1,0 +1,145 @@
+//! ◆ What follows for a task when templates of it have changed.
+
+use std::collections::BTreeSet;
+
+use stead_model::task::{ChangeScript, Template, WaitConfig};
+use stead_model::{Nanos, Steady};
+
+/// What follows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    /// It is stopped and started again, which makes all else needless.
+    Restart,
+    /// It goes on, and is told.
+    Tell {
+        /// Signals by name, each sent once.
+        signals: BTreeSet<String>,
+        /// Scripts to run in it.
+        scripts: Vec<ChangeScript>,
+    },
+}
+
+impl Change {
+    /// What follows of all that changed together.
+    pub fn of<'a>(changed: impl IntoIterator<Item = &'a Template>) -> Self {
+        let (mut signals, mut scripts) = (BTreeSet::new(), Vec::new());
+        for template in changed {
+            match template.change_mode.as_str() {
+                "restart" | "" => return Self::Restart,
+                "signal" => {
+                    signals.insert(template.change_signal.clone());
+                }
+                "script" => scripts.extend(template.change_script.clone()),
+                _ => {}
+            }
+        }
+        Self::Tell { signals, scripts }
+    }
+}
+
+/// Nomad's `splay` where a job says nothing.
+const DEFAULT_SPLAY: Nanos = Nanos::from_secs(5);
+
+/// How long to wait before it: a part, chosen by chance, of the longest splay among what changed.
+///
+/// Nomad waits so before everything. But a splay is there to keep the instances of a group from starting again all at once:
+/// where nobody asked for one, no other change is held back.
+pub fn splay<'a>(
+    changed: impl IntoIterator<Item = &'a Template>,
+    what: &Change,
+    instances: i64,
+    random: u64,
+) -> Nanos {
+    let is_spread = *what == Change::Restart && instances > 1;
+    let asked = changed.into_iter().map(|template| template.splay);
+    let asked = asked.filter(|splay| is_spread || *splay != DEFAULT_SPLAY);
+    let longest = asked.map(|splay| splay.0).max().unwrap_or(0).max(0);
+    let within = u64::try_from(longest).unwrap_or(0).saturating_add(1);
+    Nanos(i64::try_from(random % within).unwrap_or(0))
+}
+
+/// A file that would be another, but is held back: changes come in bursts, and its `wait` asks to gather them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Gathering {
+    digest: String,
+    since: Steady,
+    last: Steady,
+}
+
+impl Gathering {
+    /// The first change since the file was written.
+    pub fn begin(digest: &str, now: Steady) -> Self {
+        Self { digest: digest.to_owned(), since: now, last: now }
+    }
+
+    /// What the file would hold now.
+    pub fn note(&mut self, digest: &str, now: Steady) {
+        if self.digest != digest {
+            digest.clone_into(&mut self.digest);
+            self.last = now;
+        }
+    }
+
+    /// When it is written: nothing has changed for `min`, or `max` has passed. Consul Template: `max` is four times `min`
+    /// unless it is given.
+    pub fn ends(&self, wait: &WaitConfig) -> Steady {
+        let min = wait.min.unwrap_or_default();
+        let max = wait.max.unwrap_or_else(|| Nanos(min.0.saturating_mul(4)));
+        self.last.plus(min).min(self.since.plus(max))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_gathered_and_never_held_back_for_ever() {
+        let wait = WaitConfig { min: Some(Nanos(10)), max: Some(Nanos(25)) };
+        let mut held = Gathering::begin("a", Steady(100));
+        assert_eq!(held.ends(&wait), Steady(110));
+        held.note("a", Steady(105));
+        assert_eq!(held.ends(&wait), Steady(110), "the same again is no change");
+        held.note("b", Steady(109));
+        assert_eq!(held.ends(&wait), Steady(119));
+        held.note("c", Steady(118));
+        assert_eq!(held.ends(&wait), Steady(125));
+        assert_eq!(held.ends(&WaitConfig { max: None, ..wait }), Steady(128));
+    }
+
+    fn template(mode: &str, signal: &str) -> Template {
+        let script = ChangeScript { command: "/reload".to_owned(), ..ChangeScript::default() };
+        Template {
+            change_mode: mode.to_owned(),
+            change_signal: signal.to_owned(),
+            change_script: (mode == "script").then_some(script),
+            splay: Nanos(10),
+            ..Template::default()
+        }
+    }
+
+    #[test]
+    fn a_restart_makes_all_else_needless() {
+        let all = [template("signal", "SIGHUP"), template("restart", ""), template("script", "")];
+        assert_eq!(Change::of(&all), Change::Restart);
+        let Change::Tell { signals, scripts } =
+            Change::of([&all[0], &all[0], &all[2], &template("noop", "")])
+        else {
+            panic!("restarted")
+        };
+        assert_eq!((signals.len(), scripts.len()), (1, 1));
+    }
+
+    #[test]
+    fn a_splay_is_never_longer_than_asked_and_holds_back_nothing_unasked() {
+        let (own, default) =
+            (template("noop", ""), Template { splay: DEFAULT_SPLAY, ..template("restart", "") });
+        let wait = |one: &Template, count| {
+            let what = Change::of([one]);
+            (0..100).map(|random| splay([one], &what, count, random * 1_000_003).0).max().unwrap()
+        };
+        assert!((1..=10).contains(&wait(&own, 1)));
+        assert_eq!(wait(&default, 1), 0);
+        assert!(wait(&default, 2) > 0);
+    }
+}

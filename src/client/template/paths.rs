@@ -1,0 +1,65 @@
+//! ◆ Where a path that a template names is on the node.
+
+use std::path::{Component, Path, PathBuf};
+
+use stead_driver::TaskDirs;
+
+/// A directory that tasks can write into, and a path below it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place {
+    /// The task's directory, or what its group shares.
+    pub base: PathBuf,
+    /// Below it. It may still hold `..`: whoever opens it refuses to be led out.
+    pub path: PathBuf,
+}
+
+/// Finds the place of `path`, which is relative to the task's directory or begins like one of the directories that the task
+/// sees: on the host, or in a root of its own.
+pub fn of(path: &str, dirs: &TaskDirs) -> Place {
+    let path = Path::new(path);
+    let shared = |path: &Path| Place { base: dirs.shared.clone(), path: path.to_path_buf() };
+    let own = |path: &Path| Place { base: dirs.task.clone(), path: path.to_path_buf() };
+    // The deeper directory first: one is within the other only by a strange name.
+    if let Ok(rest) = path.strip_prefix(&dirs.task) {
+        return own(rest);
+    }
+    if let Some(rest) = [dirs.shared.as_path(), Path::new("/alloc"), Path::new("../alloc")]
+        .iter()
+        .find_map(|base| path.strip_prefix(base).ok())
+    {
+        return shared(rest);
+    }
+    let relative: PathBuf =
+        path.components().filter(|part| !matches!(part, Component::RootDir)).collect();
+    own(&relative)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_mean_what_the_task_sees() {
+        let dirs = TaskDirs {
+            shared: "/a/1/alloc".into(),
+            local: "/a/1/web/local".into(),
+            secrets: "/a/1/web/secrets".into(),
+            task: "/a/1/web".into(),
+            logs: "/a/1/alloc/logs".into(),
+            private: "/p/1/web".into(),
+            state: "/s".into(),
+        };
+        for (path, base, below) in [
+            ("local/app.conf", "/a/1/web", "local/app.conf"),
+            ("/local/app.conf", "/a/1/web", "local/app.conf"),
+            ("/a/1/web/local/app.conf", "/a/1/web", "local/app.conf"),
+            ("/secrets/x", "/a/1/web", "secrets/x"),
+            ("../alloc/data/x", "/a/1/alloc", "data/x"),
+            ("/alloc/x", "/a/1/alloc", "x"),
+            ("/a/1/alloc/x", "/a/1/alloc", "x"),
+            ("/etc/app.conf", "/a/1/web", "etc/app.conf"),
+        ] {
+            assert_eq!(of(path, &dirs), Place { base: base.into(), path: below.into() }, "{path}");
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! ◇ The cluster's own certificate authority: made by its first server, kept by all its servers, so that nobody copies files.
+//!
+//! ```text
+//! data_dir/tls/  ca.pem  cert.pem  key.pem        every agent
+//!                ca-key.pem                       servers: they sign, and check the tokens of those who join
+//! ```
+//!
+//! A token names the authority by its hash, so who joins knows whom to believe, and says what it is good for and until when. It is
+//! signed with a key that follows from the authority's, so any server can check it and none has to remember it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use data_encoding::BASE64URL_NOPAD;
+use hmac::{Hmac, Mac as _};
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair,
+    PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use sha2::{Digest as _, Sha256};
+use stead_model::Timestamp;
+use stead_sys::clock;
+use stead_sys::fs::write_atomic;
+
+use super::tls::Role;
+use crate::agent::config::TlsFiles;
+
+/// Of the files of an agent, beside its own certificate, the one that only servers have.
+const KEY: &str = "ca-key.pem";
+
+/// How long an agent's certificate is good for; it is renewed long before ([`super::renewing`]).
+const LASTING: Duration = Duration::from_hours(24 * 365);
+
+/// Why there is no authority, or it does not sign.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AuthorityError {
+    /// A file cannot be read or written.
+    #[error("certificate authority: `{}`", .0.display())]
+    File(PathBuf, #[source] io::Error),
+    /// A key or certificate cannot be made or used.
+    #[error("certificate authority")]
+    Certificate(#[from] rcgen::Error),
+    /// The token is none, or good for something else.
+    #[error("the token {0}; `stead operator join-token` on a server makes another")]
+    Token(&'static str),
+}
+
+/// The authority, as a server has it.
+pub(crate) struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: String,
+    key: String,
+}
+
+impl std::fmt::Debug for Authority {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Authority")
+    }
+}
+
+/// The public half of a key that somebody else has.
+struct PublicKey<'a>(&'a [u8]);
+
+impl PublicKeyData for PublicKey<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &PKCS_ECDSA_P256_SHA256
+    }
+}
+
+/// It is always the same but for its key, so the certificate need not be read to sign with it.
+fn params() -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::new(Vec::new())?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.distinguished_name.push(DnType::CommonName, "stead cluster");
+    Ok(params)
+}
+
+fn write(path: &Path, text: &str) -> Result<(), AuthorityError> {
+    write_atomic(path, text.as_bytes(), 0o600)
+        .map_err(|error| AuthorityError::File(path.to_owned(), error))
+}
+
+impl Authority {
+    /// The one beside these files; none on an agent that does not sign.
+    pub(crate) fn open(files: &TlsFiles) -> Result<Option<Self>, AuthorityError> {
+        let path = files.ca.with_file_name(KEY);
+        let read = |path: &Path| {
+            std::fs::read_to_string(path)
+                .map_err(|error| AuthorityError::File(path.to_owned(), error))
+        };
+        if !files.is_own || !path.exists() {
+            return Ok(None);
+        }
+        Ok(Some(Self::of(read(&files.ca)?, read(&path)?)?))
+    }
+
+    fn of(certificate: String, key: String) -> Result<Self, AuthorityError> {
+        let issuer = Issuer::new(params()?, KeyPair::from_pem(&key)?);
+        Ok(Self { issuer, certificate, key })
+    }
+
+    /// Makes an authority, and with it the certificate of this server.
+    pub(crate) fn found(files: &TlsFiles, region: &str) -> Result<(), AuthorityError> {
+        let key = KeyPair::generate()?;
+        let certificate = params()?.self_signed(&key)?.pem();
+        let authority = Self::of(certificate, key.serialize_pem())?;
+        let own = KeyPair::generate()?;
+        let signed = authority.sign(own.der_bytes(), Role::Server, region)?;
+        let all = (authority.certificate.as_str(), signed.as_str(), own.serialize_pem());
+        keep(files, all, Some(&authority.key))
+    }
+
+    /// A certificate for whoever has the other half of this key, followed by the authority's.
+    pub(in crate::cluster) fn sign(
+        &self,
+        public_key: &[u8],
+        role: Role,
+        region: &str,
+    ) -> Result<String, AuthorityError> {
+        let name = format!("{}.{region}.nomad", name(role));
+        let mut params = CertificateParams::new(vec![name.clone()])?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        // Else it follows from the key, which a renewal keeps; RFC 5280, section 4.1.2.2, wants each once.
+        params.serial_number = Some(stead_sys::ids::random_u64().into());
+        // It begins long ago: many a small machine wakes up in 1970.
+        let now = Duration::from_nanos(clock::unix_nanos().unsigned_abs());
+        params.not_before = rcgen::date_time_ymd(1970, 1, 1);
+        params.not_after = params.not_before + now + LASTING;
+        let signed: Certificate = params.signed_by(&PublicKey(public_key), &self.issuer)?;
+        Ok(format!("{}{}", signed.pem(), self.certificate))
+    }
+
+    pub(in crate::cluster) fn certificate(&self) -> &str {
+        &self.certificate
+    }
+
+    /// What other servers need to sign too.
+    pub(in crate::cluster) fn key(&self) -> &str {
+        &self.key
+    }
+
+    fn hash(&self) -> Result<[u8; 32], AuthorityError> {
+        let certificate = CertificateDer::from_pem_slice(self.certificate.as_bytes());
+        let spoilt = |_| AuthorityError::Certificate(rcgen::Error::CouldNotParseCertificate);
+        certificate.map(|certificate| hash_of(&certificate)).map_err(spoilt)
+    }
+
+    fn mac(&self, signed: &[u8]) -> Hmac<Sha256> {
+        let key = Sha256::new().chain_update("join token").chain_update(&self.key).finalize();
+        let mac = Hmac::<Sha256>::new_from_slice(&key).expect("a key of any length will do");
+        mac.chain_update(signed)
+    }
+
+    /// A token with which agents join as `role` until then.
+    pub(in crate::cluster) fn token(
+        &self,
+        role: Role,
+        until: Timestamp,
+    ) -> Result<String, AuthorityError> {
+        let hash = self.hash()?;
+        let signed =
+            [&hash[..], &until.0.to_be_bytes(), &[u8::from(role == Role::Server)]].concat();
+        let mac = self.mac(&signed).finalize().into_bytes();
+        Ok(BASE64URL_NOPAD.encode(&[&signed[..], &mac].concat()))
+    }
+
+    /// What somebody may join as who has this token.
+    pub(in crate::cluster) fn check(
+        &self,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<Role, AuthorityError> {
+        let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).unwrap_or_default();
+        let (signed, mac) = bytes
+            .split_at_checked(41)
+            .filter(|(_, mac)| mac.len() == 32)
+            .ok_or(AuthorityError::Token("is not one"))?;
+        self.mac(signed)
+            .verify_slice(mac)
+            .map_err(|_| AuthorityError::Token("was made by another cluster"))?;
+        let until = signed[32..40].iter().fold(0, |number, byte| number << 8 | i64::from(*byte));
+        if now.0 >= until {
+            return Err(AuthorityError::Token("has run out"));
+        }
+        Ok(if signed[40] == 1 { Role::Server } else { Role::Client })
+    }
+}
+
+/// What a role is called in certificates.
+pub(in crate::cluster) fn name(role: Role) -> &'static str {
+    match role {
+        Role::Server => "server",
+        Role::Client => "client",
+    }
+}
+
+pub(in crate::cluster) fn hash_of(certificate: &CertificateDer<'_>) -> [u8; 32] {
+    Sha256::digest(certificate).into()
+}
+
+/// The hash of the authority that a token names; none when it is no token.
+pub(crate) fn named_by(token: &str) -> Option<[u8; 32]> {
+    let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).ok()?;
+    bytes.get(..32)?.try_into().ok()
+}
+
+/// Whether a token is of another authority than that of these files.
+pub(crate) fn names_another(token: &str, files: &TlsFiles) -> bool {
+    let known = CertificateDer::from_pem_file(&files.ca).ok().map(|known| hash_of(&known));
+    known.is_some() && named_by(token).is_some_and(|named| Some(named) != known)
+}
+
+/// Keeps what an agent has: the authority's certificate, its own, and its key. Its own certificate comes last, and the one before
+/// it goes first: while it is there, all is.
+pub(in crate::cluster) fn keep(
+    files: &TlsFiles,
+    (authority, own, key): (&str, &str, String),
+    authority_key: Option<&str>,
+) -> Result<(), AuthorityError> {
+    let dir = files.ca.parent().unwrap_or_else(|| Path::new("/"));
+    std::fs::create_dir_all(dir).map_err(|error| AuthorityError::File(dir.to_owned(), error))?;
+    match std::fs::remove_file(&files.cert) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(AuthorityError::File(files.cert.clone(), error));
+        }
+        Ok(()) | Err(_) => {}
+    }
+    if let Some(authority_key) = authority_key {
+        write(&files.ca.with_file_name(KEY), authority_key)?;
+    }
+    write(&files.ca, authority)?;
+    write(&files.key, &key)?;
+    write(&files.cert, own)
+}
+
+/// Keeps another certificate for the same key.
+pub(in crate::cluster) fn renew(files: &TlsFiles, own: &str) -> Result<(), AuthorityError> {
+    write(&files.cert, own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn authority(dir: &Path) -> Authority {
+        let files = TlsFiles::own(dir);
+        Authority::found(&files, "global").unwrap();
+        Authority::open(&files).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_token_is_good_for_its_role_and_time_in_its_cluster_only() {
+        let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        let [own, other] = [&dirs[0], &dirs[1]].map(|dir| authority(dir.path()));
+        for role in [Role::Server, Role::Client] {
+            let token = own.token(role, Timestamp(1_000)).unwrap();
+            assert_eq!(named_by(&token), Some(own.hash().unwrap()));
+            assert_eq!(own.check(&token, Timestamp(999)).unwrap(), role);
+            let said = |refused: Result<Role, AuthorityError>| refused.unwrap_err().to_string();
+            assert!(said(own.check(&token, Timestamp(1_000))).contains("has run out"));
+            assert!(said(other.check(&token, Timestamp(1))).contains("another cluster"));
+            let mut bytes = BASE64URL_NOPAD.decode(token.as_bytes()).unwrap();
+            for at in 0..bytes.len() {
+                bytes[at] ^= 1;
+                assert!(own.check(&BASE64URL_NOPAD.encode(&bytes), Timestamp(1)).is_err(), "{at}");
+                bytes[at] ^= 1;
+            }
+        }
+        for text in ["", "x", "AAAA", "ä"] {
+            assert!(own.check(text, Timestamp(1)).is_err());
+        }
+    }
+}

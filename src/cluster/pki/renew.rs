@@ -1,0 +1,182 @@
+//! ◇ Renews this agent's certificate long before it runs out, where it is of the cluster's own authority: a server signs its own, a
+//! node asks one. The key stays, so that the two files belong together at any moment.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rcgen::{KeyPair, PublicKeyData as _};
+use serde::{Deserialize, Serialize};
+use stead_sys::clock;
+use stead_sys::error::{self, Kind};
+use stead_sys::tasks::Stop;
+use x509_parser::parse_x509_certificate;
+
+use super::ca::{self, Authority, AuthorityError};
+use super::enroll;
+use super::tls::{Role, certificates};
+use crate::agent::config::TlsFiles;
+use crate::cluster::RpcError;
+use crate::cluster::rpc::server_picker::Way;
+
+/// Where it is asked for.
+pub(in crate::cluster) const RENEW: &str = "/renew";
+/// So long before its end a certificate is renewed: who was away for months still gets in.
+const AHEAD: Duration = Duration::from_hours(24 * 240);
+/// How often it is looked at …
+const LOOK: Duration = Duration::from_hours(24);
+/// … but sooner at first: it may have been made before the machine knew the time …
+const FIRST_LOOK: Duration = Duration::from_mins(1);
+/// … and how soon again when it could not be renewed.
+const AGAIN: Duration = Duration::from_hours(1);
+/// How long a server may take to answer.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Asks for a certificate for a key that has one.
+#[derive(Serialize, Deserialize)]
+struct Ask {
+    /// Base64.
+    public_key: String,
+    region: String,
+}
+
+/// Answers [`Ask`]: whoever asks gets what it had.
+pub(in crate::cluster) fn answer(
+    authority: Option<&Authority>,
+    role: Role,
+    body: &[u8],
+) -> Result<Vec<u8>, RpcError> {
+    let refused = |kind, error: &dyn std::fmt::Display| RpcError::new(kind, error.to_string());
+    let authority = authority.ok_or_else(enroll::signs_nothing)?;
+    let ask: Ask = serde_json::from_slice(body).map_err(|e| refused(Kind::Invalid, &e))?;
+    let key = STANDARD.decode(&ask.public_key).map_err(|e| refused(Kind::Invalid, &e))?;
+    let signed = authority.sign(&key, role, &ask.region);
+    let signed = signed.map_err(|error| refused(Kind::Denied, &error::chain(&error)))?;
+    serde_json::to_vec(&signed).map_err(|e| refused(Kind::Internal, &e))
+}
+
+/// Who signs.
+#[derive(Debug)]
+pub(crate) enum Signer {
+    /// This agent, a server.
+    Own(Arc<Authority>),
+    /// A server.
+    Server(Box<Way>),
+}
+
+/// Keeps one agent's certificate good.
+#[derive(Debug)]
+pub(crate) struct Renewing {
+    pub files: TlsFiles,
+    pub region: String,
+    pub signer: Signer,
+}
+
+impl Renewing {
+    /// Looks less and less often, in the end once a day, until told to stop.
+    pub(crate) async fn run(self, stop: Stop) {
+        let mut look = FIRST_LOOK;
+        loop {
+            let is_good = valid_for(&self.files.cert) > AHEAD;
+            let pause = if is_good { look } else { self.renew().await.min(look) };
+            look = (look * 2).min(LOOK);
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Gives the time until the next look.
+    async fn renew(&self) -> Duration {
+        let cert = self.files.cert.display();
+        match self.signed().await.and_then(|signed| Ok(ca::renew(&self.files, &signed)?)) {
+            Ok(()) => {
+                tracing::info!(%cert, "renewed this agent's certificate");
+                LOOK
+            }
+            Err(error) if valid_for(&self.files.cert).is_zero() => {
+                tracing::error!(
+                    %cert, %error,
+                    "this agent's certificate has run out: get a token with `stead operator join-token` on a server, and start \
+                     this agent once with `-join-token`"
+                );
+                AGAIN
+            }
+            Err(error) => {
+                tracing::warn!(%cert, %error, "this agent's certificate is not renewed yet");
+                AGAIN
+            }
+        }
+    }
+
+    async fn signed(&self) -> Result<String, RpcError> {
+        let key = std::fs::read_to_string(&self.files.key).map_err(|error| {
+            RpcError::new(Kind::Internal, format!("`{}`: {error}", self.files.key.display()))
+        })?;
+        let key = KeyPair::from_pem(&key).map_err(AuthorityError::from)?;
+        match &self.signer {
+            Signer::Own(authority) => {
+                Ok(authority.sign(key.der_bytes(), Role::Server, &self.region)?)
+            }
+            Signer::Server(way) => {
+                let public_key = STANDARD.encode(key.der_bytes());
+                let ask = Ask { public_key, region: self.region.clone() };
+                way.line().await?.ask(RENEW, &ask, PATIENCE).await
+            }
+        }
+    }
+}
+
+impl From<AuthorityError> for RpcError {
+    fn from(error: AuthorityError) -> Self {
+        Self::new(Kind::Internal, error::chain(&error))
+    }
+}
+
+/// As [`time_left`], for who replaces it: one that cannot be read is as bad as one that has ended.
+pub(crate) fn valid_for(cert: &Path) -> Duration {
+    time_left(cert).unwrap_or_default()
+}
+
+/// How long the certificate in this file is still good for; none when the file holds no certificate.
+pub(crate) fn time_left(cert: &Path) -> Option<Duration> {
+    let chain = certificates(cert).ok()?;
+    let (_, own) = parse_x509_certificate(chain.first()?).ok()?;
+    let end = own.validity().not_after.timestamp().saturating_mul(1_000_000_000);
+    Some(Duration::from_nanos(u64::try_from(end.saturating_sub(clock::unix_nanos())).unwrap_or(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_certificate_that_ends_soon_is_renewed_for_the_same_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = TlsFiles::own(dir.path());
+        Authority::found(&files, "global").unwrap();
+        let authority = Arc::new(Authority::open(&files).unwrap().unwrap());
+        assert!(valid_for(&files.cert) > AHEAD);
+
+        let serial = || {
+            let chain = certificates(&files.cert).unwrap();
+            parse_x509_certificate(&chain[0]).unwrap().1.raw_serial_as_string()
+        };
+        let first = serial();
+        let secret = std::fs::read(&files.key).unwrap();
+        std::fs::write(&files.cert, "spoilt").unwrap();
+        assert!(valid_for(&files.cert).is_zero());
+        assert_eq!(time_left(&files.cert), None);
+        let signer = Signer::Own(authority);
+        let renewing = Renewing { files: files.clone(), region: "global".to_owned(), signer };
+        assert_eq!(renewing.renew().await, LOOK);
+        assert!(valid_for(&files.cert) > AHEAD);
+        assert_eq!(std::fs::read(&files.key).unwrap(), secret);
+        assert_ne!(serial(), first);
+        super::super::tls::Tls::load(&files, "global", true).unwrap();
+    }
+}

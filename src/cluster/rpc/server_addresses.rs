@@ -1,0 +1,153 @@
+//! ◇ Where an agent finds the servers: as its configuration says, and where they have told it since that they all are. So it needs
+//! none of them in particular, also after a restart. A server keeps so whom it has beside it, should its own data be lost.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde::{Deserialize, Serialize};
+use stead_sys::fs::write_atomic;
+use tokio::sync::watch;
+
+use super::unreachable_since::Outage;
+
+/// More servers than any cluster has.
+const MOST: usize = 64;
+
+/// The addresses of the servers. Clones share what was learned.
+#[derive(Debug, Clone)]
+pub(crate) struct ServerAddresses {
+    configured: Arc<[String]>,
+    told: watch::Sender<Vec<String>>,
+    /// Whether the servers want to know who asks.
+    have_acl: Arc<AtomicBool>,
+    file: Option<Arc<Path>>,
+    pub(in crate::cluster) outage: Outage,
+}
+
+/// What is kept.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Kept {
+    /// What the configuration said then. With another, the node belongs to another cluster, perhaps.
+    configured: Vec<String>,
+    told: Vec<String>,
+    #[serde(default)]
+    have_acl: bool,
+}
+
+impl ServerAddresses {
+    /// Those of the configuration, and what `file` has of those that were told.
+    pub(crate) fn new(configured: Vec<String>, file: Option<PathBuf>) -> Self {
+        let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
+        // What cannot be read is told again.
+        let kept: Kept = serde_json::from_slice(&text).unwrap_or_default();
+        let told = if configured.is_empty() {
+            // They were named once, on the command line.
+            kept.configured.into_iter().chain(kept.told).collect()
+        } else if kept.configured == configured {
+            kept.told
+        } else {
+            Vec::new()
+        };
+        let told = watch::channel(told).0;
+        // Nothing opens because somebody wrote another address: the servers there will say.
+        let have_acl = Arc::new(AtomicBool::new(kept.have_acl));
+        Self {
+            configured: configured.into(),
+            told,
+            have_acl,
+            file: file.map(Into::into),
+            outage: Outage::default(),
+        }
+    }
+
+    /// Whether the servers want to know who asks, as they said last.
+    pub(crate) fn have_acl(&self) -> bool {
+        self.have_acl.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_acl(&self, have_acl: bool) {
+        if self.have_acl.swap(have_acl, Ordering::Relaxed) != have_acl {
+            self.keep();
+        }
+    }
+
+    /// Those that were told.
+    pub(crate) fn told(&self) -> Vec<String> {
+        self.told.borrow().clone()
+    }
+
+    /// All of them, those of the configuration first.
+    pub(crate) fn all(&self) -> Vec<String> {
+        let mut all = self.configured.to_vec();
+        for address in self.told.borrow().iter() {
+            if !all.contains(address) {
+                all.push(address.clone());
+            }
+        }
+        all
+    }
+
+    /// Notes where the servers say that they are.
+    pub(in crate::cluster) fn learn(&self, mut told: Vec<String>) {
+        let is_here = |address: &String| {
+            let address = address.parse::<std::net::SocketAddr>();
+            address.is_ok_and(|address| address.ip().is_loopback())
+        };
+        if !self.configured.iter().any(is_here) {
+            // Of a server that only its own machine reaches.
+            told.retain(|address| !is_here(address));
+        }
+        told.truncate(MOST);
+        // Servers of an earlier version say nothing.
+        if !told.is_empty() {
+            self.set(told);
+        }
+    }
+
+    /// Notes that the servers are there, and nowhere else.
+    pub(in crate::cluster) fn set(&self, told: Vec<String>) {
+        if *self.told.borrow() != told {
+            self.told.send_replace(told);
+            self.keep();
+        }
+    }
+
+    fn keep(&self) {
+        let Some(file) = &self.file else { return };
+        let (configured, told) = (self.configured.to_vec(), self.told());
+        let kept = Kept { configured, told, have_acl: self.have_acl() };
+        let text = serde_json::to_vec(&kept).unwrap_or_default();
+        if let Err(error) = write_atomic(file, &text, 0o600) {
+            tracing::warn!(file = %file.display(), %error, "where the servers are is not kept");
+        }
+    }
+
+    /// Tells when there are others.
+    pub(crate) fn follow(&self) -> watch::Receiver<Vec<String>> {
+        self.told.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(addresses: &[&str]) -> Vec<String> {
+        addresses.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_node_that_joined_one_server_knows_all_of_them_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("servers.json");
+        let begin = |joined: &str| ServerAddresses::new(texts(&[joined]), Some(file.clone()));
+        let all = ["10.0.0.1:4647", "10.0.0.2:4647", "10.0.0.3:4647"];
+        begin(all[0]).learn(texts(&[all[2], all[0], "127.0.0.1:4647", all[1]]));
+        begin(all[0]).learn(Vec::new());
+        begin(all[0]).note_acl(true);
+        assert!(begin(all[0]).have_acl() && begin("10.9.9.9:4647").have_acl());
+        assert_eq!(begin(all[0]).all(), texts(&[all[0], all[2], all[1]]));
+        assert_eq!(begin("10.9.9.9:4647").all(), texts(&["10.9.9.9:4647"]), "another cluster");
+    }
+}

@@ -1,0 +1,157 @@
+//! ◇ A WebSocket that is passed on: bytes to and fro between two connections.
+//!
+//! On HTTP/1.1 it begins with an upgrade (RFC 6455), on HTTP/2 with a CONNECT that names its protocol (RFC 8441). After
+//! that both are the same, so nothing of it is read here.
+
+use base64::Engine as _;
+use http::{HeaderValue, header};
+use hyper::ext::Protocol;
+use hyper::upgrade::{OnUpgrade, on};
+use hyper::{Method, Request, Response, StatusCode, Version};
+use hyper_util::rt::TokioIo;
+use sha1::Digest as _;
+use stead_http::{Body, Lasting};
+use stead_sys::tasks::Tasks;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+
+/// RFC 6455, section 1.3.
+const SALT: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+/// So much is passed on at once.
+const PIECE: usize = 16 * 1024;
+
+/// The side of whoever asked.
+pub(in crate::cluster) struct Socket {
+    upgrade: OnUpgrade,
+    /// What an upgrade must be answered with; nothing after a CONNECT.
+    accept: Option<HeaderValue>,
+}
+
+impl Socket {
+    /// The request as HTTP/2 has it, and its socket if it asks for one.
+    pub(in crate::cluster) fn of(mut request: Request<Body>) -> (Request<Body>, Option<Self>) {
+        let upgrades = request.headers().get(header::UPGRADE).is_some_and(|to| to == "websocket");
+        let is_old = request.version() <= Version::HTTP_11;
+        if !(upgrades && is_old) && request.method() != Method::CONNECT {
+            return (request, None);
+        }
+        let key = request.headers_mut().remove(header::SEC_WEBSOCKET_KEY).filter(|_| is_old);
+        let socket = Self { accept: key.map(|key| accept(&key)), upgrade: on(&mut request) };
+        *request.method_mut() = Method::CONNECT;
+        request.extensions_mut().insert(Protocol::from_static("websocket"));
+        (request, Some(socket))
+    }
+
+    /// Joins it with the one that `response` opened, as long as whoever asked may, and gives the answer for that one.
+    pub(in crate::cluster) fn join<B>(
+        self,
+        mut response: Response<B>,
+        lasting: Option<Lasting>,
+        tasks: &Tasks,
+    ) -> Response<Body> {
+        let (ours, theirs, stop) = (self.upgrade, on(&mut response), tasks.stop_token());
+        tasks.spawn("socket", async move {
+            let joined = async {
+                // Ours is there only once the answer has gone out.
+                let (ours, theirs) = futures::try_join!(ours, theirs).ok()?;
+                pass(TokioIo::new(ours), TokioIo::new(theirs)).await;
+                Some(())
+            };
+            let over = async {
+                match lasting {
+                    Some(lasting) => lasting.over().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                _ended = joined => {}
+                () = over => {}
+            }
+        });
+        let mut answer = response.map(|_| Body::empty());
+        if let Some(accept) = self.accept {
+            *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+            *answer.version_mut() = Version::HTTP_11;
+            let headers = answer.headers_mut();
+            headers.remove(header::CONTENT_LENGTH);
+            headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+            headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+            headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
+        }
+        answer
+    }
+}
+
+/// Passes everything on until `theirs` has said its last: a command that has ended takes nothing more, but how it ended is still
+/// on the way then.
+async fn pass(ours: impl AsyncRead + AsyncWrite, theirs: impl AsyncRead + AsyncWrite) {
+    let (mut from_ours, mut to_ours) = tokio::io::split(ours);
+    let (mut from_theirs, mut to_theirs) = tokio::io::split(theirs);
+    let asked = async {
+        carry(&mut from_ours, &mut to_theirs).await;
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = carry(&mut from_theirs, &mut to_ours) => {}
+        () = asked => {}
+    }
+}
+
+/// Passes on what comes until either side has had enough, and tells the other that this was all.
+async fn carry(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) {
+    let mut piece = vec![0; PIECE];
+    while let Ok(length @ 1..) = from.read(&mut piece).await {
+        if to.write_all(&piece[..length]).await.is_err() || to.flush().await.is_err() {
+            return;
+        }
+    }
+    // It may have gone already.
+    drop(to.shutdown().await);
+}
+
+/// What proves that an upgrade was understood.
+fn accept(key: &HeaderValue) -> HeaderValue {
+    let hash = sha1::Sha1::new().chain_update(key).chain_update(SALT).finalize();
+    let text = base64::engine::general_purpose::STANDARD.encode(hash);
+    HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static(""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_words_of_who_listens_no_more_are_heard() {
+        let (mut asker, ours) = tokio::io::duplex(64);
+        let (theirs, mut command) = tokio::io::duplex(64);
+        command.write_all(b"exited").await.unwrap();
+        drop(command);
+        asker.write_all(b"more").await.unwrap();
+        pass(ours, theirs).await;
+        let mut heard = String::new();
+        asker.read_to_string(&mut heard).await.unwrap();
+        assert_eq!(heard, "exited");
+    }
+
+    #[tokio::test]
+    async fn who_went_away_is_missed() {
+        let (asker, ours) = tokio::io::duplex(64);
+        let (theirs, mut command) = tokio::io::duplex(64);
+        drop(asker);
+        let listens = async {
+            let mut heard = Vec::new();
+            command.read_to_end(&mut heard).await.unwrap();
+            drop(command);
+        };
+        tokio::join!(pass(ours, theirs), listens);
+    }
+
+    #[test]
+    fn an_upgrade_is_accepted_as_the_standard_says() {
+        let key = HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ==");
+        assert_eq!(accept(&key), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+    }
+}

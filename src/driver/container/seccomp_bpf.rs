@@ -1,0 +1,109 @@
+//! ◇ The seccomp filter as the kernel takes it.
+//!
+//! libseccomp needs some 14 ms to turn Docker's profile into a program, a third of what it takes to start a container.
+//! So the agent does it once for each set of capabilities, and a container's process loads the finished program with
+//! one call, right before its own.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::str::FromStr as _;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use libseccomp::error::SeccompError;
+use libseccomp::{
+    ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall,
+};
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+use super::seccomp::{ARCHITECTURES, Action, Argument, rules};
+
+/// A filter as the kernel takes it.
+type Program = Arc<[u8]>;
+
+/// Programs that were made so far, by capabilities.
+#[derive(Debug, Default)]
+pub(crate) struct Filters {
+    /// Locked while one is made: who needs the same waits for it.
+    made: Mutex<BTreeMap<Vec<String>, Program>>,
+}
+
+impl Filters {
+    /// The program for a container with these capabilities. Blocks for some milliseconds the first time.
+    pub(crate) fn program(&self, capabilities: &[String]) -> io::Result<Program> {
+        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(program) = made.get(capabilities) {
+            return Ok(Arc::clone(program));
+        }
+        let program: Program = compile(capabilities)?.into();
+        made.insert(capabilities.to_vec(), Arc::clone(&program));
+        Ok(program)
+    }
+}
+
+fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
+    let filter = describe(capabilities).map_err(io::Error::other)?;
+    // libseccomp writes it into a file and nowhere else.
+    let mut file = File::from(memfd_create(c"seccomp", MFdFlags::MFD_CLOEXEC)?);
+    filter.export_bpf(&file).map_err(io::Error::other)?;
+    file.rewind()?;
+    let mut program = Vec::new();
+    file.read_to_end(&mut program)?;
+    Ok(program)
+}
+
+fn describe(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> {
+    let mut filter = ScmpFilterContext::new(ScmpAction::Errno(libc::EPERM))?;
+    for name in ARCHITECTURES {
+        filter.add_arch(ScmpArch::from_str(&format!("SCMP_ARCH_{name}"))?)?;
+    }
+    // A tree instead of a list: a call is found in ten steps, not in four hundred.
+    filter.set_ctl_optimize(2)?;
+    for rule in rules(capabilities) {
+        let action = match rule.action {
+            Action::Allow => ScmpAction::Allow,
+            Action::Errno(errno) => ScmpAction::Errno(errno),
+        };
+        let argument = rule.when.map(|argument| match argument {
+            Argument::Equal(value) => ScmpArgCompare::new(0, ScmpCompareOp::Equal, value),
+            Argument::Not(value) => ScmpArgCompare::new(0, ScmpCompareOp::NotEqual, value),
+            Argument::Without(mask) => ScmpArgCompare::new(0, ScmpCompareOp::MaskedEqual(mask), 0),
+        });
+        for name in rule.calls.split_whitespace() {
+            // A name that this libseccomp does not know stays forbidden.
+            let Ok(call) = ScmpSyscall::from_name(name) else { continue };
+            filter.add_rule_conditional(action, call, argument.as_slice())?;
+        }
+    }
+    Ok(filter)
+}
+
+/// Confines the calling process, which can gain no privileges any more, for good.
+#[expect(unsafe_code, reason = "seccomp(2) has no safe wrapper")]
+pub(super) fn load(program: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(program.len() / size_of::<libc::sock_filter>());
+    let described = libc::sock_fprog {
+        len: length.map_err(io::Error::other)?,
+        filter: program.as_ptr().cast_mut().cast(),
+    };
+    // SAFETY: the kernel reads as many instructions as there are, at any alignment, and writes nothing.
+    let result = unsafe {
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const described)
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_is_made_once_for_the_same_capabilities() {
+        let filters = Filters::default();
+        let admin = ["CAP_SYS_ADMIN".to_owned()];
+        let first = filters.program(&[]).unwrap();
+        assert!(first.len() > 1000 && first.len().is_multiple_of(8), "{}", first.len());
+        assert!(Arc::ptr_eq(&first, &filters.program(&[]).unwrap()));
+        assert_ne!(first, filters.program(&admin).unwrap());
+    }
+}

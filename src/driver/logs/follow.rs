@@ -1,0 +1,304 @@
+//! ◇ Reading a task's log across its rotated files, and going on as more is written.
+//!
+//! The files `<task>.<stdout|stderr>.<n>` are one text; an offset counts over all of them that are still there.
+//! Waiting is inotify(7), never polling. The directory can be written by the task, so files are opened below
+//! it without following links.
+
+use std::fs::File;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::{fmt, io};
+
+use futures::future::BoxFuture;
+use nix::fcntl::OFlag;
+use stead_sys::inotify::{Wanted, Watch};
+use stead_sys::tasks::blocking;
+
+use super::{Stream, indexes, open_dir, open_file};
+
+/// So much is read at once.
+const PIECE: usize = 64 * 1024;
+
+/// From where a log is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// So many bytes after the beginning.
+    Start(u64),
+    /// So many bytes before the end.
+    End(u64),
+}
+
+/// What a reader does when it has read all.
+pub enum AtEnd {
+    /// That was it.
+    Stop,
+    /// It waits for more, until nobody writes any more; an error when that cannot be known any longer.
+    Wait(BoxFuture<'static, io::Result<()>>),
+}
+
+impl fmt::Debug for AtEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stop => "Stop",
+            Self::Wait(_) => "Wait",
+        })
+    }
+}
+
+/// A piece of a log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Piece {
+    /// The file's name.
+    pub file: String,
+    /// Where in the file the piece ends.
+    pub offset: u64,
+    /// The bytes; never empty.
+    pub data: Vec<u8>,
+}
+
+/// A log that is read.
+#[derive(Debug)]
+pub struct Follow {
+    log: Log,
+    at_end: AtEnd,
+    /// While it waits for more.
+    watch: Option<Watch>,
+}
+
+#[derive(Debug)]
+struct Log {
+    dir: OwnedFd,
+    prefix: String,
+    current: Option<Current>,
+}
+
+#[derive(Debug)]
+struct Current {
+    number: u64,
+    file: File,
+    at: u64,
+}
+
+impl Current {
+    fn read(&mut self, prefix: &str) -> io::Result<Option<Piece>> {
+        let mut data = vec![0; PIECE];
+        let count = self.file.read_at(&mut data, self.at)?;
+        data.truncate(count);
+        self.at += count as u64;
+        let piece = Piece { file: format!("{prefix}.{}", self.number), offset: self.at, data };
+        Ok((count > 0).then_some(piece))
+    }
+}
+
+impl Follow {
+    /// Opens the log of `task` in `dir`.
+    pub async fn open(
+        dir: &Path,
+        task: &str,
+        stream: Stream,
+        origin: Origin,
+        at_end: AtEnd,
+    ) -> io::Result<Self> {
+        let (dir, prefix) = (dir.to_owned(), stream.prefix(task));
+        blocking(move || {
+            let dir = open_dir(&dir)?;
+            let watch = match at_end {
+                AtEnd::Stop => None,
+                AtEnd::Wait(_) => Some(watch(&dir)?),
+            };
+            let mut log = Log { dir, prefix, current: None };
+            log.seek(origin)?;
+            Ok(Self { log, at_end, watch })
+        })
+        .await
+    }
+
+    /// The next piece, and the rest; `None` at the end.
+    pub async fn next(self) -> io::Result<Option<(Piece, Self)>> {
+        let Self { mut log, mut at_end, mut watch } = self;
+        loop {
+            let read = blocking(move || log.read().map(|piece| (piece, log)));
+            let (piece, rest) = read.await?;
+            log = rest;
+            if let Some(piece) = piece {
+                return Ok(Some((piece, Self { log, at_end, watch })));
+            }
+            let (AtEnd::Wait(last), Some(more)) = (&mut at_end, &watch) else { return Ok(None) };
+            tokio::select! {
+                biased;
+                // What came between the read and the wait is in the watch's queue already.
+                changed = more.changed() => changed?,
+                // The rest is there by now.
+                ended = last => watch = ended.map(|()| None)?,
+            }
+        }
+    }
+}
+
+impl Log {
+    fn read(&mut self) -> io::Result<Option<Piece>> {
+        loop {
+            let Some(current) = &mut self.current else {
+                match indexes(&self.dir, &self.prefix)?.first() {
+                    Some(number) => self.current = self.start(*number)?,
+                    None => return Ok(None),
+                }
+                continue;
+            };
+            if let Some(piece) = current.read(&self.prefix)? {
+                return Ok(Some(piece));
+            }
+            let number = current.number;
+            let numbers = indexes(&self.dir, &self.prefix)?;
+            let Some(next) = numbers.into_iter().find(|next| *next > number) else {
+                return Ok(None);
+            };
+            // The next file says that this one is complete, but not that it was when it was read above.
+            if let Some(current) = &mut self.current
+                && let Some(piece) = current.read(&self.prefix)?
+            {
+                return Ok(Some(piece));
+            }
+            if let Some(next) = self.start(next)? {
+                self.current = Some(next);
+            }
+        }
+    }
+
+    /// A file that was listed; nothing when it was rotated away since.
+    fn start(&self, number: u64) -> io::Result<Option<Current>> {
+        let name = format!("{}.{number}", self.prefix);
+        match open_file(&self.dir, &name, OFlag::O_RDONLY) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            opened => Ok(Some(Current { number, file: File::from(opened?.0), at: 0 })),
+        }
+    }
+
+    fn seek(&mut self, origin: Origin) -> io::Result<()> {
+        let mut sized = Vec::new();
+        for number in indexes(&self.dir, &self.prefix)? {
+            if let Some(file) = self.start(number)? {
+                let length = file.file.metadata()?.len();
+                sized.push((file, length));
+            }
+        }
+        let total: u64 = sized.iter().map(|(_, length)| length).sum();
+        let mut skip = match origin {
+            Origin::Start(offset) => offset.min(total),
+            Origin::End(offset) => total - offset.min(total),
+        };
+        let last = sized.len().saturating_sub(1);
+        for (position, (mut file, length)) in sized.into_iter().enumerate() {
+            if skip < length || position == last {
+                file.at = skip;
+                self.current = Some(file);
+                return Ok(());
+            }
+            skip -= length;
+        }
+        Ok(())
+    }
+}
+
+/// A watch on what is written or made in a directory.
+fn watch(dir: &OwnedFd) -> io::Result<Watch> {
+    let watch = Watch::new()?;
+    watch.add(dir, Wanted::IN_MODIFY | Wanted::IN_CREATE | Wanted::IN_MOVED_TO)?;
+    Ok(watch)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures::FutureExt as _;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    fn write(dir: &Path, number: u64, text: &str) {
+        std::fs::write(dir.join(format!("web.stdout.{number}")), text).unwrap();
+    }
+
+    async fn open(dir: &Path, origin: Origin, at_end: AtEnd) -> Follow {
+        Follow::open(dir, "web", Stream::Stdout, origin, at_end).await.unwrap()
+    }
+
+    /// The rest of a log.
+    async fn all(mut log: Follow) -> String {
+        let mut text = String::new();
+        while let Some((piece, rest)) = log.next().await.unwrap() {
+            text.push_str(std::str::from_utf8(&piece.data).unwrap());
+            log = rest;
+        }
+        text
+    }
+
+    #[tokio::test]
+    async fn offsets_count_over_all_files_that_are_there() {
+        let dir = tempfile::tempdir().unwrap();
+        for (number, text) in [(9, "abc"), (10, "def"), (11, "g")] {
+            write(dir.path(), number, text);
+        }
+        for (origin, text) in [
+            (Origin::Start(0), "abcdefg"),
+            (Origin::Start(4), "efg"),
+            (Origin::End(2), "fg"),
+            (Origin::End(99), "abcdefg"),
+            (Origin::Start(99), ""),
+        ] {
+            assert_eq!(all(open(dir.path(), origin, AtEnd::Stop).await).await, text, "{origin:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_followed_log_goes_on_in_the_next_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open(dir.path(), Origin::Start(0), AtEnd::Wait(pending().boxed())).await;
+        write(dir.path(), 0, "one");
+        let (piece, log) = log.next().await.unwrap().unwrap();
+        assert_eq!(piece.data, b"one");
+        write(dir.path(), 1, "two");
+        let (piece, _) = log.next().await.unwrap().unwrap();
+        assert_eq!(
+            (piece.file.as_str(), piece.data.as_slice()),
+            ("web.stdout.1", b"two".as_slice())
+        );
+    }
+
+    #[tokio::test]
+    async fn a_followed_log_ends_with_its_task() {
+        let dir = tempfile::tempdir().unwrap();
+        let (end, ended) = oneshot::channel::<()>();
+        let ended = ended.map(|_| Ok(())).boxed();
+        let log = open(dir.path(), Origin::Start(0), AtEnd::Wait(ended)).await;
+        write(dir.path(), 0, "one");
+        let (_, log) = log.next().await.unwrap().unwrap();
+        write(dir.path(), 1, "last words");
+        end.send(()).unwrap();
+        assert_eq!(all(log).await, "last words");
+    }
+
+    #[tokio::test]
+    async fn a_log_goes_on_where_it_is_when_a_task_puts_another_directory_in_its_place() {
+        let dir = tempfile::tempdir().unwrap();
+        let (logs, away) = (dir.path().join("logs"), dir.path().join("away"));
+        std::fs::create_dir(&logs).unwrap();
+        write(&logs, 0, "one");
+        let log = open(&logs, Origin::Start(0), AtEnd::Stop).await;
+        std::fs::rename(&logs, &away).unwrap();
+        std::fs::create_dir(&logs).unwrap();
+        write(&logs, 7, "another");
+        write(&away, 1, "two");
+        assert_eq!(all(log).await, "onetwo");
+    }
+
+    #[tokio::test]
+    async fn a_link_that_a_task_made_is_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/etc/hostname", dir.path().join("web.stdout.0")).unwrap();
+        let opened = Follow::open(dir.path(), "web", Stream::Stdout, Origin::Start(0), AtEnd::Stop);
+        assert!(opened.await.is_err());
+    }
+}

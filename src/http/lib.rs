@@ -1,0 +1,260 @@
+//! ◇ The server side of the API, one file per resource.
+//!
+//! A request comes in through [`router`], which knows the paths; each resource's file reads its parameters,
+//! asks the state (a snapshot, perhaps waited for: [`read`]) or the servers, and answers in Nomad's JSON
+//! ([`view`], [`mod@answer`]). Errors are Nomad's plain texts; only [`error`] knows a status code. Nothing is
+//! decided here about jobs or nodes: that is `api`'s, `server`'s and the scheduler's.
+//!
+//! Nobody gets an answer who may not have it: every request passes [`admission`], and the table of [`rights`] says what
+//! each route asks for. One that the table does not know is for management tokens only.
+//!
+//! Any agent answers everything: what it cannot know itself ([`subject`]) goes on to one that does ([`onward`]).
+//!
+//! Nomad: job IDs may hold slashes, so below `/v1/job/` a path is read from its end; POST and PUT are the same.
+#![doc = include_str!("api.md")]
+
+mod admin_socket;
+mod blocking_query;
+mod body;
+mod context;
+mod error;
+pub mod image_api;
+mod list;
+pub mod middleware;
+pub mod node_api;
+mod query;
+mod response;
+mod serve;
+mod task_api;
+mod v1;
+
+use std::sync::Arc;
+
+pub use admin_socket::serve_root;
+pub use axum::Router;
+pub use axum::body::Body;
+use axum::body::{Bytes, HttpBody as _};
+use axum::extract::State;
+use axum::http::{Method, Request, header};
+use axum::response::{IntoResponse as _, Response};
+pub use context::{Acl, Contact, Context, Facts};
+use error::HttpError;
+pub use error::says_lost;
+use middleware::body_budget::{Bodies, Room, Sender};
+use middleware::forward::Whom;
+pub use middleware::forward::{Others, Station};
+use middleware::forward_target::Subject;
+pub use middleware::reauth::Lasting;
+use middleware::reauth::Standing;
+pub use node_api::Local;
+use query::Query;
+use response::Answer;
+pub use serve::{Listener, serve};
+use stead_sys::error::Kind;
+pub use task_api::serve_tasks;
+use tower::ServiceExt as _;
+pub use v1::metrics::Telemetry;
+
+/// The routes.
+pub fn router(cx: Context) -> Router {
+    Router::new()
+        .fallback(handle)
+        .layer(tower_http::compression::CompressionLayer::new().compress_when(serve::WholeAnswers))
+        // It is cloned several times for each request.
+        .with_state(Arc::new((cx, Bodies::default())))
+}
+
+/// Answers a request that another agent passed on.
+pub async fn answer(routes: &Router, mut request: Request<Body>, station: Station) -> Response {
+    request.extensions_mut().insert(station);
+    let Ok(response) = routes.clone().oneshot(request).await;
+    response
+}
+
+async fn handle(State(shared): State<Arc<(Context, Bodies)>>, request: Request<Body>) -> Response {
+    let (cx, bodies) = &*shared;
+    let path = request.uri().path().to_owned();
+    if let Some(response) = middleware::preflight::answer(&request, &path) {
+        return response;
+    }
+    let origin = middleware::preflight::origin(&request, &path);
+    let trouble = cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
+    let mut response = match route((cx, bodies), request, &path).await {
+        Ok(response) => response,
+        Err(error) => error.into_response(),
+    };
+    middleware::preflight::allow(response.headers_mut(), origin);
+    if let Some(trouble) = trouble {
+        response::troubled(response.headers_mut(), &trouble.to_string());
+    }
+    response
+        .headers_mut()
+        .entry(header::VARY)
+        .or_insert(header::HeaderValue::from_static(middleware::preflight::vary(&path)));
+    response
+}
+
+async fn route((cx, bodies): (&Context, &Bodies), request: Request<Body>, path: &str) -> Answer {
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    let method = request.method().clone();
+    if let Some(name) = path.strip_prefix("/.well-known/") {
+        let (request, _room) = whole((cx, bodies), request).await?;
+        return match middleware::forward::elsewhere(cx, &request, &Subject::StaleState).await? {
+            Some(response) => Ok(response),
+            None => v1::well_known::route(cx, &method, name, &query).await,
+        };
+    }
+    if path.starts_with("/ui") {
+        let text = "stead has no web interface yet; `stead status` shows what runs\n";
+        return Err(HttpError::of(Kind::NotFound, text));
+    }
+    let Some(path) = path.strip_prefix("/v1/") else {
+        return Err(HttpError::nowhere());
+    };
+    if let Some(region) = query.given("region").filter(|region| *region != cx.facts.region()) {
+        tracing::debug!(region, "asked of a region that is not here");
+        return Err(HttpError::of(Kind::Internal, "No path to region"));
+    }
+    let is_long = matches!(path, "client/images/load" | "operator/snapshot");
+    if is_long && matches!(method, Method::PUT | Method::POST) {
+        // As large as images or the state are, so it is not read here: it goes on as it comes.
+        let subject = Subject::of(&method, path, &query, &Bytes::new());
+        let whom = middleware::forward::whom(cx, &request, &subject);
+        let (parts, body) = request.into_parts();
+        if !matches!(whom, Some(Whom::Servers)) {
+            let head = Request::from_parts(parts.clone(), ());
+            middleware::auth::admit(cx, &head, &Bytes::new()).await?;
+        }
+        let request = Request::from_parts(parts, body);
+        return match whom {
+            Some(whom) => {
+                middleware::forward::ask(cx, whom, request).await.map_err(HttpError::unanswered)
+            }
+            None if path == "operator/snapshot" => v1::snapshot::restore(cx, request).await,
+            None => v1::images::load(cx, request, &query).await,
+        };
+    }
+    let (request, _room) = whole((cx, bodies), request).await?;
+    if let Some(answer) = middleware::auth::tell(cx, &request).await {
+        return answer;
+    }
+    let subject = Subject::of(&method, path, &query, request.body());
+    if let Some(response) = middleware::forward::elsewhere(cx, &request, &subject).await? {
+        // A server that passed it on to an agent without one guards it there.
+        let is_guarded = cx.server.is_none();
+        return if is_guarded { Ok(response) } else { guarded(cx, &request, path, response).await };
+    }
+    let query = middleware::auth::admit(cx, &request, request.body()).await?;
+    if let Some(id) = path.strip_prefix("client/allocation/").and_then(|p| p.strip_suffix("/exec"))
+    {
+        return v1::exec::run(cx, request, id, &query).await;
+    }
+    if path == "operator/snapshot" && method == Method::GET {
+        return v1::snapshot::save(cx, &query, request.headers()).await;
+    }
+    let sent = request.body();
+    let mut response = match path.strip_prefix("client/") {
+        Some(path) => v1::client::route(cx, &method, path, &query, sent).await,
+        None => servers_route(cx, &method, path, &query, sent).await,
+    }?;
+    if matches!(subject, Subject::StaleState | Subject::Servers) {
+        response::stale(response.headers_mut(), cx.facts.contact());
+    }
+    guarded(cx, &request, path, response).await
+}
+
+/// A log or file that is followed ends with the right to read it. Looked at by the server that knows the token.
+async fn guarded(cx: &Context, request: &Request<Bytes>, path: &str, answer: Response) -> Answer {
+    let is_followed = path.starts_with("client/fs/logs/") || path.starts_with("client/fs/stream/");
+    if !is_followed || cx.acl().is_none() {
+        return Ok(answer);
+    }
+    let query = middleware::auth::admit(cx, request, request.body()).await?;
+    Ok(Standing::of_guest(cx, &query, request.uri()).guard(answer))
+}
+
+/// The request with its body, and the room that this takes while it is answered.
+async fn whole(
+    (cx, bodies): (&Context, &Bodies),
+    request: Request<Body>,
+) -> Result<(Request<Bytes>, Room), HttpError> {
+    let (parts, body) = request.into_parts();
+    let head = Request::from_parts(parts, ());
+    let is_empty = body.is_end_stream();
+    let is_known = !is_empty && middleware::auth::is_known(cx, &head).await;
+    let sender = if is_known { Sender::Known } else { Sender::Stranger };
+    let (sent, room) = bodies.whole(body, sender).await?;
+    Ok((head.map(|()| sent), room))
+}
+
+/// What is answered from the state or by the servers.
+async fn servers_route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+    sent: &Bytes,
+) -> Answer {
+    let get = *method == Method::GET;
+    let write = matches!(*method, Method::PUT | Method::POST);
+    match path {
+        "jobs" if get => return v1::jobs::list(cx, query).await,
+        "jobs" if write => return v1::job_write::register(cx, query, sent, None).await,
+        "jobs/parse" if write => return v1::jobs::parse(query, sent),
+        "jobs/statuses" => return v1::job_statuses::statuses(cx, method, query, sent).await,
+        "validate/job" if write => return v1::job_write::validate(cx, query, sent),
+        "allocations" if get => return v1::allocations::list(cx, query).await,
+        "evaluations" if get => return v1::evaluations::list(cx, query).await,
+        "evaluations" if *method == Method::DELETE => {
+            return v1::evaluations::delete(cx, query, sent).await;
+        }
+        "evaluations/count" if get => return v1::evaluations::count(cx, query),
+        "deployments" if get => return v1::deployments::list(cx, query).await,
+        "nodes" if get => return v1::nodes::list(cx, query).await,
+        "node/pools" => return v1::node_pools::all(cx, method, query, sent).await,
+        "namespaces" => return v1::namespaces::all(cx, method, query, sent).await,
+        "namespace" => return v1::namespaces::one(cx, method, query, "", sent).await,
+        "event/stream" if get => return v1::events::stream(cx, query),
+        "regions" if get => return v1::agent::regions(cx, query),
+        "metrics" => return v1::metrics::route(cx, method, query).await,
+        "search" if write => return v1::search::prefix(cx, query, sent),
+        "scaling/policies" if get => return v1::job_scale::policies(cx, query).await,
+        "services" if get => return v1::services::names(cx, query).await,
+        "vars" if get => return v1::variables::list(cx, query).await,
+        "jobs" | "jobs/parse" | "validate/job" | "allocations" | "evaluations"
+        | "evaluations/count" | "deployments" | "nodes" | "regions" | "search" | "services"
+        | "vars" => {
+            return Err(HttpError::method());
+        }
+        _ => {}
+    }
+    if let Some(answer) = v1::unimplemented::route(method, path, query) {
+        return answer;
+    }
+    let Some((noun, rest)) = path.split_once('/').filter(|(_, rest)| !rest.is_empty()) else {
+        return Err(HttpError::nowhere());
+    };
+    match noun {
+        "scaling" if rest.starts_with("policy/") => {
+            let id = rest.strip_prefix("policy/").unwrap_or_default();
+            v1::job_scale::policy(cx, method, query, id).await
+        }
+        "job" => v1::jobs::route(cx, method, rest, query, sent).await,
+        "allocation" => v1::allocations::route(cx, method, rest, query).await,
+        "evaluation" => v1::evaluations::route(cx, method, rest, query).await,
+        "deployment" => v1::deployments::route(cx, method, rest, query, sent).await,
+        "node" => match rest.strip_prefix("pool/") {
+            Some(rest) => v1::node_pools::one(cx, method, query, rest, sent).await,
+            None => v1::nodes::route(cx, method, rest, query, sent).await,
+        },
+        "namespace" => v1::namespaces::one(cx, method, query, rest, sent).await,
+        "service" => v1::services::route(cx, method, rest, query).await,
+        "acl" => v1::acl::route(cx, method, rest, query, sent).await,
+        "agent" => v1::agent::agent(cx, method, rest, query).await,
+        "status" if get => v1::agent::status(cx, rest, query),
+        "var" => v1::variables::one(cx, method, query, rest, sent).await,
+        "operator" => v1::operator::route(cx, method, rest, query, sent).await,
+        "system" => v1::agent::system(cx, method, rest).await,
+        _ => Err(HttpError::nowhere()),
+    }
+}

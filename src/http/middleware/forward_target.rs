@@ -1,0 +1,125 @@
+//! ◆ What a request is about, which tells who can answer it.
+
+use axum::body::Bytes;
+use axum::http::Method;
+use stead_model::{AllocId, NodeId};
+
+use crate::body;
+use crate::query::Query;
+use crate::v1::client::MetadataRequest;
+
+/// What a request is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// The agent that is asked, or nothing that an agent would have to know.
+    Agent,
+    /// A node, as itself.
+    Node(NodeId),
+    /// An allocation, as its node has it.
+    Alloc(AllocId),
+    /// How the servers are, which their leader knows best.
+    Servers,
+    /// The state, also when it is a little old.
+    StaleState,
+    /// The newest state, or a change of it.
+    State,
+}
+
+impl Subject {
+    /// What `path`, which follows `/v1/`, is about.
+    pub(crate) fn of(method: &Method, path: &str, query: &Query, sent: &Bytes) -> Self {
+        let (noun, rest) = path.split_once('/').unwrap_or((path, ""));
+        match (noun, rest) {
+            ("client", _) => Self::of_client(method, rest, query, sent),
+            ("agent", "members") => Self::Servers,
+            ("agent", "force-leave") => Self::State,
+            ("agent", "monitor") if query.given("server_id") == Some("leader") => Self::State,
+            ("agent", _) => Self::of_node(query),
+            ("regions" | "metrics", "")
+            | ("jobs", "parse")
+            | ("operator", "raft/info" | "raft/recover") => Self::Agent,
+            ("status", _) | ("event", "stream") => Self::StaleState,
+            ("allocation", _) if rest.ends_with("/checks") => {
+                Self::Alloc(rest.trim_end_matches("/checks").into())
+            }
+            // A flag that cannot be read is refused by whoever answers.
+            _ if *method == Method::GET && query.flag("stale", false).unwrap_or(false) => {
+                Self::StaleState
+            }
+            _ => Self::State,
+        }
+    }
+
+    fn of_client(method: &Method, path: &str, query: &Query, sent: &Bytes) -> Self {
+        let mut parts = path.splitn(3, '/');
+        match (parts.next().unwrap_or_default(), parts.next(), parts.next()) {
+            ("fs", Some(_), Some(id)) | ("allocation", Some(id), _) => Self::Alloc(id.into()),
+            // Nomad: whose metadata changes stands in the body.
+            ("metadata", None, None) if *method != Method::GET => {
+                let request = body::decode::<MetadataRequest>(sent).unwrap_or_default();
+                match request.node_id.as_str() {
+                    "" => Self::Agent,
+                    id => Self::Node(id.into()),
+                }
+            }
+            _ => Self::of_node(query),
+        }
+    }
+
+    fn of_node(query: &Query) -> Self {
+        query.given("node_id").map_or(Self::Agent, |id| Self::Node(id.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(method: &str, target: &str, sent: &'static str) -> Subject {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let method = method.parse().unwrap();
+        Subject::of(&method, path, &Query::parse(query), &Bytes::from_static(sent.as_bytes()))
+    }
+
+    #[test]
+    fn the_state_is_the_leaders_unless_an_old_one_will_do() {
+        for (method, target) in [
+            ("GET", "jobs"),
+            ("PUT", "jobs?stale"),
+            ("GET", "job/a?stale=false"),
+            ("PUT", "search"),
+        ] {
+            assert_eq!(of(method, target, ""), Subject::State, "{target}");
+        }
+        assert_eq!(of("GET", "agent/members", ""), Subject::Servers);
+        for target in ["jobs?stale", "job/a/b?index=3&stale=true", "event/stream"] {
+            assert_eq!(of("GET", target, ""), Subject::StaleState, "{target}");
+        }
+    }
+
+    #[test]
+    fn what_only_a_node_knows_is_asked_of_it() {
+        for target in
+            ["client/fs/logs/a?task=x", "client/allocation/a/exec", "allocation/a/checks?stale"]
+        {
+            assert_eq!(of("GET", target, ""), Subject::Alloc("a".into()), "{target}");
+        }
+        for target in
+            ["client/stats?node_id=n", "agent/monitor?node_id=n", "client/images?node_id=n"]
+        {
+            assert_eq!(of("GET", target, ""), Subject::Node("n".into()), "{target}");
+        }
+        let body = r#"{"NodeID": "n", "Meta": {"a": "b"}}"#;
+        assert_eq!(of("PUT", "client/metadata", body), Subject::Node("n".into()));
+    }
+
+    #[test]
+    fn the_agent_answers_for_itself() {
+        for target in
+            ["agent/self", "agent/health", "client/stats", "jobs/parse", "regions", "metrics"]
+        {
+            assert_eq!(of("GET", target, ""), Subject::Agent, "{target}");
+        }
+        assert_eq!(of("PUT", "client/metadata", r#"{"Meta": {"a": "b"}}"#), Subject::Agent);
+    }
+}

@@ -1,0 +1,12 @@
+//! Layers that run before a handler: limits, authentication, authorization and forwarding.
+
+pub(crate) mod auth;
+pub(crate) mod body_budget;
+pub(crate) mod conn_limit;
+pub mod forward;
+pub(crate) mod forward_target;
+pub(crate) mod min_rate;
+pub(crate) mod peer_cred;
+pub(crate) mod permissions;
+pub(crate) mod preflight;
+pub(crate) mod reauth;

@@ -1,0 +1,111 @@
+//! ◇ Who is at the other end of a connection, when that is a program of this machine.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use tokio::net::TcpStream;
+
+/// The two ends of a connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Caller {
+    other: SocketAddr,
+    own: SocketAddr,
+}
+
+impl Caller {
+    /// Whoever made the connection.
+    pub(crate) fn of(stream: &TcpStream) -> Option<Self> {
+        let (other, own) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
+        Some(Self { other, own })
+    }
+
+    /// From where it is.
+    pub(crate) fn address(&self) -> IpAddr {
+        self.other.ip()
+    }
+
+    /// Whether it is root on this machine, and not in a container that shares the machine's network: the kernel says whose
+    /// the other end is (proc(5), `/proc/net/tcp`).
+    pub(crate) fn is_root(&self) -> bool {
+        if !self.other.ip().is_loopback() {
+            return false;
+        }
+        let file = if self.other.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
+        let table = std::fs::read_to_string(file).unwrap_or_default();
+        let owner = owner(&table, self.other, self.own);
+        owner.is_some_and(|owner| owner.uid == 0 && is_seen(owner.inode))
+    }
+}
+
+/// Whose a socket is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Owner {
+    uid: u32,
+    inode: u64,
+}
+
+/// Finds the socket with these ends.
+fn owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<Owner> {
+    let (local, remote) = (place(local), place(remote));
+    table.lines().find_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let is_it = fields.get(1..3)? == [local.as_str(), remote.as_str()];
+        let owner = || {
+            Some(Owner { uid: fields.get(7)?.parse().ok()?, inode: fields.get(9)?.parse().ok()? })
+        };
+        is_it.then(owner).flatten()
+    })
+}
+
+/// Whether a process with this socket lives among the machine's own processes, not in a pid namespace below them.
+fn is_seen(socket: u64) -> bool {
+    let own = namespace(Path::new("/proc/self"));
+    let name = PathBuf::from(format!("socket:[{socket}]"));
+    let has_it = |process: &Path| {
+        let open = std::fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
+        open.map(|entry| entry.path())
+            .any(|path| std::fs::read_link(path).ok().as_ref() == Some(&name))
+    };
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let mut processes = processes.map(|entry| entry.path()).filter(|path| has_it(path));
+    own.is_some() && processes.any(|process| namespace(&process) == own)
+}
+
+fn namespace(process: &Path) -> Option<PathBuf> {
+    std::fs::read_link(process.join("ns/pid")).ok()
+}
+
+/// As the kernel prints it: words of four bytes in the machine's own order.
+fn place(address: SocketAddr) -> String {
+    let word = |bytes: &[u8]| {
+        let bytes = bytes.try_into().unwrap_or_default();
+        format!("{:08X}", u32::from_ne_bytes(bytes))
+    };
+    let ip: String = match address {
+        SocketAddr::V4(v4) => word(&v4.ip().octets()),
+        SocketAddr::V6(v6) => v6.ip().octets().chunks(4).map(word).collect(),
+    };
+    format!("{ip}:{:04X}", address.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn the_kernel_knows_whose_the_other_end_is() {
+        for (ip, file) in [("127.0.0.1:0", "/proc/net/tcp"), ("[::1]:0", "/proc/net/tcp6")] {
+            let Ok(listener) = TcpListener::bind(ip) else { continue };
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let (local, remote) = (stream.local_addr().unwrap(), stream.peer_addr().unwrap());
+            let table = std::fs::read_to_string(file).unwrap();
+            let own = nix::unistd::getuid().as_raw();
+            let found = owner(&table, local, remote).unwrap();
+            assert_eq!(found.uid, own, "{ip}");
+            assert!(is_seen(found.inode) && !is_seen(u64::MAX));
+            assert_eq!(owner(&table, local, local), None);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! ◇ `/v1/acl/…`: policies, roles and tokens. `acl_tokens.rs` has the tokens.
+//!
+//! Whoever has no management token sees what is its own: the table of rights lets everybody in here to read.
+
+use axum::body::Bytes;
+use axum::http::Method;
+use serde_json::{Value, json};
+use stead_api::acl::{self, PolicyRequest, RoleRequest};
+use stead_model::Index;
+use stead_model::acl::{Access, AclPolicy, AclRole, Right};
+use stead_server::ServerError;
+use stead_state::{AclChange, RowKey, State, Table, Topic};
+use stead_sys::error::Kind;
+
+use super::{acl_tokens, crud, view};
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+use crate::{blocking_query, body};
+
+/// `/v1/acl/…`.
+pub(crate) async fn route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+    sent: &Bytes,
+) -> Answer {
+    let Some(acl) = &cx.acl() else { return off(path, query) };
+    let write = matches!(*method, Method::PUT | Method::POST);
+    match path.split_once('/').unwrap_or((path, "")) {
+        ("bootstrap", "") if write => acl_tokens::bootstrap(cx, query, sent).await,
+        ("rotate", "") if write => {
+            cx.server()?.rotate_management_token().await.map(response::done).map_err(refused)
+        }
+        ("policies", "") if *method == Method::GET => policies(cx, query).await,
+        ("policy", "self") if *method == Method::GET => own_policies(cx, query).await,
+        ("policy", name) => policy(cx, method, query, name, sent).await,
+        ("roles", "") if *method == Method::GET => roles(cx, query).await,
+        ("role", id) => role(cx, method, query, id, sent).await,
+        ("auth-methods", "") if *method == Method::GET => response::indexed(query, 1, &json!([])),
+        ("tokens" | "token", _) => acl_tokens::route(cx, (acl, method), path, query, sent).await,
+        (
+            "auth-method" | "auth-methods" | "binding-rule" | "binding-rules" | "login" | "oidc"
+            | "identity",
+            _,
+        ) => Err(HttpError::later(path)),
+        ("bootstrap" | "rotate" | "policies" | "roles", "") => Err(HttpError::method()),
+        _ => Err(HttpError::nowhere()),
+    }
+}
+
+/// Nomad: what an agent without access control says.
+fn off(path: &str, query: &Query) -> Answer {
+    match path {
+        "policy/self" => Err(HttpError::of(Kind::Denied, "Permission denied")),
+        "token/self" => acl_tokens::nobody(query, "acls-disabled", "ACLs disabled token", &[]),
+        _ => Err(HttpError::bad_request("ACL support disabled")),
+    }
+}
+
+/// Nomad: what the servers refuse of these is the request's fault, but for a role that is not there.
+pub(crate) fn refused(error: ServerError) -> HttpError {
+    match error.kind() {
+        Kind::Invalid => HttpError::bad_request(error.to_string()),
+        _ => HttpError::refused(error),
+    }
+}
+
+/// Whether who asks has a policy.
+fn holds(query: &Query, name: &str) -> bool {
+    match &query.asker().access {
+        Access::Everything => true,
+        Access::Limited { policies, .. } => policies.iter().any(|policy| policy.name == name),
+    }
+}
+
+/// A policy in a list.
+fn stub(policy: &AclPolicy) -> Value {
+    json!({
+        "Name": policy.name,
+        "Description": policy.description,
+        "JobACL": policy.job_acl,
+        "Hash": policy.hash,
+        "CreateIndex": policy.create_index,
+        "ModifyIndex": policy.modify_index,
+    })
+}
+
+async fn policies(cx: &Context, query: &Query) -> Answer {
+    let prefix = query.text("prefix").to_owned();
+    blocking_query::rows(cx, query, &[Topic::Table(Table::AclPolicies)], |state| {
+        let seen = state
+            .acl_policies()
+            .filter(|policy| policy.name.starts_with(&prefix) && holds(query, &policy.name));
+        let rows = seen.map(|policy| (policy.name.clone(), stub(policy))).collect();
+        (state.table_index(Table::AclPolicies), rows)
+    })
+    .await
+}
+
+/// Nomad: null when there is none.
+async fn own_policies(cx: &Context, query: &Query) -> Answer {
+    blocking_query::value(cx, query, &[Topic::Table(Table::AclPolicies)], |state| {
+        let own = match &query.asker().access {
+            Access::Everything => Vec::new(),
+            Access::Limited { policies, .. } => policies.iter().map(|own| stub(own)).collect(),
+        };
+        let shown = if own.is_empty() { Value::Null } else { own.into() };
+        (state.table_index(Table::AclPolicies), shown)
+    })
+    .await
+}
+
+async fn policy(cx: &Context, method: &Method, query: &Query, name: &str, sent: &Bytes) -> Answer {
+    match *method {
+        _ if name.is_empty() => Err(HttpError::bad_request("Missing Policy Name")),
+        Method::GET => {
+            if !holds(query, name) {
+                query.allow(Right::Management)?;
+            }
+            let topic = Topic::Row(RowKey::AclPolicy(name.into()));
+            let missing = "ACL policy not found";
+            blocking_query::object(cx, query, &[topic], missing, |state| {
+                match state.acl_policy(name) {
+                    Some(policy) => (policy.modify_index, Some(whole(policy))),
+                    None => (state.table_index(Table::AclPolicies).max(1), None),
+                }
+            })
+            .await
+        }
+        Method::PUT | Method::POST => put_policy(cx, name, sent).await,
+        Method::DELETE => {
+            let change = AclChange::DeletePolicy(name.to_owned());
+            changed(cx, change).await.map(response::done)
+        }
+        _ => Err(HttpError::method()),
+    }
+}
+
+/// With the fields that Nomad's parser leaves behind.
+fn whole(policy: &AclPolicy) -> Value {
+    let mut shown = view::value(policy);
+    shown["RulesJSON"]["Raw"] = policy.source.clone().into();
+    shown["RulesJSON"]["Sentinel"] = Value::Null;
+    shown["RulesJSON"]["ExtraKeysHCL"] = Value::Null;
+    shown
+}
+
+async fn put_policy(cx: &Context, name: &str, sent: &Bytes) -> Answer {
+    let sent: PolicyRequest = body::decode(sent)?;
+    if sent.name != crate::query::unescape(name) {
+        return Err(HttpError::bad_request("ACL policy name does not match request path"));
+    }
+    let said = stead_jobspec::parse_policy(&sent.rules);
+    let said = said.map_err(|error| stead_jobspec::format_error(&error).trim_end().to_owned());
+    let mut policy = acl::policy(sent, said).map_err(HttpError::bad_request)?;
+    policy.hash = crud::hash(&view::value(&policy));
+    changed(cx, AclChange::PutPolicy(Box::new(policy))).await.map(response::done)
+}
+
+/// Makes a change and gives its index.
+pub(crate) async fn changed(cx: &Context, change: AclChange) -> Result<Index, HttpError> {
+    cx.server()?.change_acl(change).await.map_err(refused)
+}
+
+/// Whether who asks has a role: management sees all, others those whose policies they have.
+fn sees_role(query: &Query, role: &AclRole) -> bool {
+    role.policies.iter().all(|link| holds(query, &link.name))
+}
+
+/// A role with those of its policies that are there. Nomad: one that was deleted is not told of.
+fn role_value(state: &State, role: &AclRole) -> Value {
+    let mut role = role.clone();
+    role.policies.retain(|link| state.acl_policy(&link.name).is_some());
+    view::value(&role)
+}
+
+async fn roles(cx: &Context, query: &Query) -> Answer {
+    let prefix = query.text("prefix").to_owned();
+    blocking_query::rows(cx, query, &[Topic::Table(Table::AclRoles)], |state| {
+        let seen = state.acl_roles().filter(|role| role.id.starts_with(&prefix));
+        let seen = seen.filter(|role| sees_role(query, role));
+        let rows = seen.map(|role| (role.id.clone(), role_value(state, role))).collect();
+        (state.table_index(Table::AclRoles), rows)
+    })
+    .await
+}
+
+async fn role(cx: &Context, method: &Method, query: &Query, id: &str, sent: &Bytes) -> Answer {
+    match *method {
+        Method::GET if !id.is_empty() => {
+            let name = id.strip_prefix("name/");
+            let find = |state: &State| match name {
+                Some(name) => state.acl_role_named(name).cloned(),
+                None => state.acl_role(id).cloned(),
+            };
+            // Who may not see it is told what is said of one that is not there.
+            let missing = "ACL role not found";
+            let topic = Topic::Table(Table::AclRoles);
+            blocking_query::object(cx, query, &[topic], missing, |state| {
+                match find(state).filter(|role| sees_role(query, role)) {
+                    Some(role) => (role.modify_index, Some(role_value(state, &role))),
+                    None => (state.table_index(Table::AclRoles).max(1), None),
+                }
+            })
+            .await
+        }
+        Method::PUT | Method::POST => put_role(cx, query, id, sent).await,
+        Method::DELETE if !id.is_empty() => {
+            changed(cx, AclChange::DeleteRole(id.to_owned())).await.map(response::done)
+        }
+        _ => Err(HttpError::method()),
+    }
+}
+
+async fn put_role(cx: &Context, query: &Query, id: &str, sent: &Bytes) -> Answer {
+    let sent: RoleRequest = body::decode(sent)?;
+    if !id.is_empty() && sent.id != id {
+        return Err(HttpError::bad_request("ACL role ID does not match request path"));
+    }
+    if !sent.id.is_empty() && cx.state()?.acl_role(&sent.id).is_none() {
+        return Err(HttpError::bad_request(format!("cannot find role {}", sent.id)));
+    }
+    let mut role = acl::role(sent, stead_sys::ids::uuid()).map_err(HttpError::bad_request)?;
+    role.hash = crud::hash(&view::value(&role));
+    let id = role.id.clone();
+    let index = changed(cx, AclChange::PutRole(Box::new(role))).await?;
+    response::indexed(query, index, &cx.state()?.acl_role(&id))
+}

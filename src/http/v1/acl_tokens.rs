@@ -1,0 +1,199 @@
+//! ◇ `/v1/acl/token…` and `/v1/acl/bootstrap`: tokens. Their secrets are told to management and to whoever shows them.
+
+use axum::body::Bytes;
+use axum::http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use stead_api::acl::{self, TokenRequest};
+use stead_model::acl::{ANONYMOUS, AclToken, Right, RoleLink, Secret, TokenType};
+use stead_model::{Index, Timestamp};
+use stead_state::{AclChange, RowKey, State, Table, Topic};
+use stead_sys::{clock, ids};
+
+use super::acl::{changed, refused};
+use super::{crud, view};
+use crate::context::{Acl, Context};
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+use crate::{blocking_query, body};
+
+/// `PUT /v1/acl/bootstrap`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct BootstrapRequest {
+    /// The secret that the token is to have.
+    bootstrap_secret: Secret,
+}
+
+/// Makes the first token of an operator.
+pub(crate) async fn bootstrap(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
+    let BootstrapRequest { bootstrap_secret: chosen } = body::decode_or_default(sent)?;
+    if !chosen.reveal().is_empty() && !is_uuid(chosen.reveal()) {
+        return Err(HttpError::bad_request("invalid acl token"));
+    }
+    let secret_id = if chosen.reveal().is_empty() { ids::uuid().into() } else { chosen };
+    let token = AclToken {
+        accessor_id: ids::uuid(),
+        secret_id,
+        name: "Bootstrap Token".to_owned(),
+        kind: TokenType::Management,
+        global: true,
+        create_time: Timestamp(clock::unix_nanos()),
+        ..AclToken::default()
+    };
+    let token = AclToken { hash: Some(hash(&token)), ..token };
+    let accessor = token.accessor_id.clone();
+    let index = cx.server()?.bootstrap_acl(token).await.map_err(refused)?;
+    written(cx, query, index, &accessor)
+}
+
+fn is_uuid(text: &str) -> bool {
+    let parts: Vec<usize> = text.split('-').map(str::len).collect();
+    parts == [8, 4, 4, 4, 12] && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
+}
+
+/// Of what may change; a secret leaves no trace in it.
+fn hash(token: &AclToken) -> String {
+    crud::hash(&json!([token.name, token.kind, token.policies, token.roles, token.global]))
+}
+
+/// `/v1/acl/tokens` and `/v1/acl/token…`.
+pub(crate) async fn route(
+    cx: &Context,
+    (acl, method): (&Acl, &Method),
+    path: &str,
+    query: &Query,
+    sent: &Bytes,
+) -> Answer {
+    let write = matches!(*method, Method::PUT | Method::POST);
+    let accessor = path.strip_prefix("token").unwrap_or_default().trim_start_matches('/');
+    match path {
+        "tokens" if *method == Method::GET => return list(cx, query).await,
+        "tokens" => return Err(HttpError::method()),
+        "token/self" if *method == Method::GET => return own(cx, query).await,
+        "token/onetime" | "token/onetime/exchange" => {
+            return Err(HttpError::later("a token that is used once"));
+        }
+        "token/" => return Err(HttpError::bad_request("Missing Token Accessor")),
+        _ => {}
+    }
+    match *method {
+        Method::GET if !accessor.is_empty() => one(cx, query, accessor).await,
+        Method::DELETE if !accessor.is_empty() => {
+            let change = AclChange::DeleteTokens(vec![accessor.to_owned()]);
+            changed(cx, change).await.map(response::done)
+        }
+        _ if write => put(cx, acl, query, accessor, sent).await,
+        _ => Err(HttpError::method()),
+    }
+}
+
+/// With the names that its roles have now, and without those that are gone.
+fn whole(state: &State, token: &AclToken) -> Value {
+    let roles = state.roles_of(token).into_iter();
+    let roles = roles.map(|role| RoleLink { id: role.id.clone(), name: role.name.clone() });
+    view::value(&AclToken { roles: roles.collect(), ..token.clone() })
+}
+
+async fn list(cx: &Context, query: &Query) -> Answer {
+    let prefix = query.text("prefix").to_owned();
+    let only_global = query.flag("global", false)?;
+    blocking_query::rows(cx, query, &[Topic::Table(Table::AclTokens)], |state| {
+        let seen = state.acl_tokens().filter(|token| {
+            token.accessor_id.starts_with(&prefix) && (token.global || !only_global)
+        });
+        let mut seen: Vec<_> = seen.collect();
+        seen.sort_by_key(|token| (token.create_index, &token.accessor_id));
+        let rows = seen.into_iter().map(|token| {
+            let mut stub = whole(state, token);
+            for secret in ["SecretID", "ExpirationTTL"] {
+                stub.as_object_mut().and_then(|stub| stub.remove(secret));
+            }
+            (format!("{}.{}", token.create_index, token.accessor_id), stub)
+        });
+        (state.table_index(Table::AclTokens), rows.collect())
+    })
+    .await
+}
+
+/// A token that is none: that of somebody who showed nothing.
+pub(crate) fn nobody(query: &Query, accessor: &str, name: &str, policies: &[&str]) -> Answer {
+    let token = AclToken {
+        accessor_id: accessor.to_owned(),
+        name: name.to_owned(),
+        policies: policies.iter().map(|policy| (*policy).to_owned()).collect(),
+        ..AclToken::default()
+    };
+    response::indexed(query, 1, &token)
+}
+
+/// The one that was shown. Nomad: that of a task is none of these.
+async fn own(cx: &Context, query: &Query) -> Answer {
+    let secret = query.asker().token.reveal();
+    if secret.is_empty() {
+        return nobody(query, ANONYMOUS, "Anonymous Token", &[ANONYMOUS]);
+    }
+    let topic = Topic::Table(Table::AclTokens);
+    blocking_query::object(cx, query, &[topic], MISSING, |state| {
+        if let Some(token) = state.acl_token_of(secret) {
+            return (token.modify_index, Some(whole(state, token)));
+        }
+        let root = query.allows(Right::Management).then(|| view::value(&of_root(secret)));
+        (state.table_index(Table::AclTokens).max(1), root)
+    })
+    .await
+}
+
+/// The one that no state knows: it follows from the servers' own key.
+fn of_root(secret: &str) -> AclToken {
+    AclToken {
+        accessor_id: "root".to_owned(),
+        secret_id: secret.to_owned().into(),
+        name: "Token of whoever is root on a server".to_owned(),
+        kind: TokenType::Management,
+        global: true,
+        ..AclToken::default()
+    }
+}
+
+const MISSING: &str = "ACL token not found";
+
+async fn one(cx: &Context, query: &Query, accessor: &str) -> Answer {
+    let state = cx.state()?;
+    let shown = state.acl_token_of(query.asker().token.reveal());
+    if shown.is_none_or(|shown| shown.accessor_id != accessor) {
+        query.allow(Right::Management)?;
+    }
+    let topic = Topic::Row(RowKey::AclToken(accessor.into()));
+    blocking_query::object(cx, query, &[topic], MISSING, |state| match state.acl_token(accessor) {
+        Some(token) => (token.modify_index, Some(whole(state, token))),
+        None => (state.table_index(Table::AclTokens).max(1), None),
+    })
+    .await
+}
+
+/// Makes a token, or changes the one that the path names.
+async fn put(cx: &Context, acl: &Acl, query: &Query, accessor: &str, sent: &Bytes) -> Answer {
+    let sent: TokenRequest = body::decode(sent)?;
+    if !accessor.is_empty() && sent.accessor_id != accessor {
+        return Err(HttpError::bad_request("ACL token accessor does not match request path"));
+    }
+    let (new, now) = ((ids::uuid(), ids::uuid()), Timestamp(clock::unix_nanos()));
+    let token = acl::token(sent, new, acl.lifetime, now).map_err(HttpError::bad_request)?;
+    let token = AclToken { hash: Some(hash(&token)), ..token };
+    let id = token.accessor_id.clone();
+    let token = Box::new(token);
+    let change = if accessor.is_empty() {
+        AclChange::AddToken(token)
+    } else {
+        AclChange::UpdateToken(token)
+    };
+    let index = changed(cx, change).await?;
+    written(cx, query, index, &id)
+}
+
+fn written(cx: &Context, query: &Query, index: Index, accessor: &str) -> Answer {
+    let state = cx.state()?;
+    response::indexed(query, index, &state.acl_token(accessor).map(|token| whole(&state, token)))
+}

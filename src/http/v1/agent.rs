@@ -1,0 +1,177 @@
+//! ◇ `/v1/agent/…`, `/v1/status/…`, `/v1/regions`, `/v1/system/…`: what an agent says and does for itself.
+
+use axum::body::{Body, Bytes};
+use axum::http::{Method, header};
+use axum::response::IntoResponse as _;
+use base64::Engine as _;
+use futures::StreamExt as _;
+use serde_json::json;
+
+use super::raft;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::node_api::NodeApiError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// `GET /v1/agent/…`.
+pub(crate) async fn agent(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
+    match (path, method) {
+        ("self", &Method::GET) => response::plain(query, &cx.facts.agent_self()),
+        ("members", &Method::GET) => response::plain(query, &cx.facts.members()),
+        ("health", &Method::GET) => health(cx, query),
+        ("servers", &Method::GET) => {
+            let known = cx.others.as_ref().and_then(|others| others.servers());
+            response::plain(query, &known.unwrap_or_else(|| cx.facts.peers()))
+        }
+        ("servers", &(Method::PUT | Method::POST)) => raft::turn_to(cx, query),
+        ("join", &(Method::PUT | Method::POST)) => raft::join(cx, query),
+        ("force-leave", &(Method::PUT | Method::POST)) => raft::leave(cx, query).await,
+        ("host", &Method::GET) => Err(denied()),
+        (path, _) if path.starts_with("pprof/") => Err(denied()),
+        ("monitor", &Method::GET) => monitor(cx, query),
+        ("monitor/export", &Method::GET) => {
+            Err(HttpError::bad_request("Either -service-name or -on-disk must be set"))
+        }
+        // Nomad: without a key for the gossip between servers there is nothing to list or to change.
+        (path, _) if path.starts_with("keyring/") => {
+            Err(HttpError::of(stead_sys::error::Kind::Internal, "1/1 nodes reported failure"))
+        }
+        ("schedulers/config", &Method::GET) => schedulers(cx, query),
+        ("reload", &Method::GET) => Err(HttpError::method()),
+        ("schedulers" | "schedulers/config" | "reload", _) => Err(HttpError::later(path)),
+        ("self" | "members" | "health" | "servers" | "join" | "force-leave", _) => {
+            Err(HttpError::method())
+        }
+        _ => Err(HttpError::nowhere()),
+    }
+}
+
+fn denied() -> HttpError {
+    HttpError::of(stead_sys::error::Kind::Denied, "Permission denied")
+}
+
+/// What the agent logs from now on: Nomad's frames, or the bare lines with `plain`.
+fn monitor(cx: &Context, query: &Query) -> Answer {
+    let level = query.given("log_level").unwrap_or("info");
+    let Ok(least) = level.parse::<tracing::Level>() else {
+        return Err(HttpError::bad_request(format!("Unknown log level: {level}")));
+    };
+    super::client::check_node(cx, query)?;
+    if query.given("server_id").is_some_and(|id| id != "leader") {
+        return Err(HttpError::later("following the log of a server other than the `leader`"));
+    }
+    let plain = query.flag("plain", false)?;
+    let as_json = query.flag("log_json", false)?;
+    let lines = cx.facts.log(least);
+    let lines =
+        lines.map(move |line| Ok::<Bytes, NodeApiError>(if as_json { entry(&line) } else { line }));
+    if plain {
+        let kind = [(header::CONTENT_TYPE, "text/plain")];
+        return Ok((kind, Body::from_stream(lines)).into_response());
+    }
+    let frame = |line: Bytes| {
+        let data = base64::engine::general_purpose::STANDARD.encode(line);
+        Bytes::from(json!({ "Data": data, "FileEvent": "log" }).to_string())
+    };
+    let frames = lines.map(move |line| line.map(frame)).boxed();
+    Ok(super::client::framed(frames, "application/json"))
+}
+
+/// A line of the log as Nomad's loggers write it in JSON. One that the agent logs as JSON stays as it is.
+fn entry(line: &Bytes) -> Bytes {
+    let text = String::from_utf8_lossy(line);
+    let parts = text.trim_end().split_once(' ').and_then(|(time, rest)| {
+        let (level, message) = rest.trim_start().split_once(' ')?;
+        time.ends_with('Z').then_some((time, level, message))
+    });
+    let Some((time, level, message)) = parts else { return line.clone() };
+    let level = level.to_lowercase();
+    let entry = json!({ "@level": level, "@message": message, "@timestamp": time });
+    Bytes::from(format!("{entry}\n"))
+}
+
+/// How many evaluations are worked on at once.
+fn schedulers(cx: &Context, query: &Query) -> Answer {
+    let members = cx.facts.members();
+    let name = |field: &str| members[field].as_str().unwrap_or_default().to_owned();
+    response::plain(
+        query,
+        &json!({
+            "server_id": format!("{}.{}", name("ServerName"), name("ServerRegion")),
+            "num_schedulers": cx.server()?.workers(),
+            "enabled_schedulers": ["service", "batch", "system", "sysbatch", "_core"],
+        }),
+    )
+}
+
+fn health(cx: &Context, query: &Query) -> Answer {
+    let kind = query.text("type");
+    let wants = |name: &str| kind.is_empty() || kind == name;
+    let ok = json!({ "ok": true, "message": "ok" });
+    let mut health = json!({});
+    if wants("client") && cx.local.is_some() {
+        health["client"] = ok.clone();
+    }
+    if wants("server") && cx.server.is_some() {
+        let trouble = cx.server.as_ref().and_then(|server| server.raft().disk_trouble());
+        health["server"] = if cx.facts.leader().is_empty() {
+            json!({ "ok": false, "message": "No cluster leader" })
+        } else if let Some(trouble) = trouble {
+            json!({ "ok": false, "message": trouble.to_string() })
+        } else {
+            ok
+        };
+    }
+    let healthy = health.as_object().is_some_and(|map| map.values().all(|part| part["ok"] == true));
+    if healthy {
+        return response::plain(query, &health);
+    }
+    // Nomad: an agent that is not well answers 500 with the same JSON as text.
+    Err(HttpError::of(stead_sys::error::Kind::Internal, health.to_string()))
+}
+
+/// `GET /v1/status/leader` and `/v1/status/peers`.
+pub(crate) fn status(cx: &Context, path: &str, query: &Query) -> Answer {
+    match path {
+        "leader" => response::plain(query, &cx.facts.leader()),
+        "peers" => response::plain(query, &cx.facts.peers()),
+        _ => Err(HttpError::nowhere()),
+    }
+}
+
+/// `GET /v1/regions`.
+pub(crate) fn regions(cx: &Context, query: &Query) -> Answer {
+    response::plain(query, &[cx.facts.region()])
+}
+
+/// `PUT /v1/system/…`.
+pub(crate) async fn system(cx: &Context, method: &Method, path: &str) -> Answer {
+    if !matches!(*method, Method::PUT | Method::POST) {
+        return Err(HttpError::method());
+    }
+    let server = cx.server()?;
+    let done = match path {
+        "gc" => server.force_collect().await,
+        "reconcile/summaries" => server.reconcile_summaries().await.map(drop),
+        _ => return Err(HttpError::nowhere()),
+    };
+    done.map_err(|error| HttpError::from_error(error.kind(), &error))?;
+    Ok(Body::empty().into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_of_the_log_becomes_an_entry() {
+        let line = Bytes::from("2026-12-20T21:12:17.144824Z  INFO stead::agent::run: it runs\n");
+        let told = r#"{"@level":"info","@message":"stead::agent::run: it runs","@timestamp":"2026-12-20T21:12:17.144824Z"}"#;
+        assert_eq!(entry(&line), format!("{told}\n"));
+        for other in ["{\"level\":\"INFO\"}\n", "(3 lines came faster than they were read)\n", "\n"]
+        {
+            assert_eq!(entry(&Bytes::from(other)), other);
+        }
+    }
+}

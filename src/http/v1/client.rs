@@ -1,0 +1,403 @@
+//! ◇ `/v1/client/…`: files, logs, statistics and doings of a node.
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::{Method, header};
+use axum::response::{IntoResponse as _, Response};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use stead_api::FAILED;
+use stead_model::node::MetaChange;
+use stead_model::{AllocId, NodeId};
+use stead_sys::error::Kind;
+
+use super::allocations::check_id;
+use super::images;
+use crate::body;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::node_api::{
+    AllocRequest, LocalResult, NodeApiError, NodeRequest, Origin, Piece, Pieces, ReadRequest,
+};
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// `PUT /v1/client/allocation/<id>/restart`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct RestartRequest {
+    /// The task; empty for all that run.
+    task_name: String,
+    /// Also those that have ended.
+    all_tasks: bool,
+}
+
+/// `PUT /v1/client/allocation/<id>/signal`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct SignalRequest {
+    /// The task; empty for all.
+    task: String,
+    /// The signal.
+    signal: String,
+}
+
+/// `PUT /v1/client/metadata`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct MetadataRequest {
+    /// The node; empty for the one that is asked.
+    #[serde(rename = "NodeID")]
+    pub(crate) node_id: String,
+    /// What changes.
+    #[serde(deserialize_with = "stead_model::go_json::deserialize")]
+    meta: MetaChange,
+}
+
+/// No frame holds more.
+const MAX_FRAME: usize = 64 * 1024;
+
+fn failed(error: &NodeApiError) -> HttpError {
+    HttpError::of(error.kind, error.text.clone())
+}
+
+/// What follows `/v1/client/`.
+pub(crate) async fn route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+    sent: &Bytes,
+) -> Answer {
+    if let Some(rest) = path.strip_prefix("fs/") {
+        let (what, id) = rest.split_once('/').unwrap_or((rest, ""));
+        return files(cx, method, what, id, query).await;
+    }
+    if let Some(rest) = path.strip_prefix("allocation/") {
+        let (id, what) = rest.split_once('/').unwrap_or((rest, ""));
+        return allocation(cx, method, &AllocId::from(id), what, query, sent).await;
+    }
+    if let Some(rest) = path.strip_prefix("images") {
+        return images::route(cx, method, rest, query, sent).await;
+    }
+    match (path, method) {
+        ("stats", &Method::GET) => {
+            check_node(cx, query).map_err(HttpError::into_missing)?;
+            response::plain(query, &ask_node(cx, NodeRequest::Stats).await?)
+        }
+        ("gc", &(Method::GET | Method::PUT | Method::POST)) => {
+            check_node(cx, query)?;
+            ask_node(cx, NodeRequest::Collect).await?;
+            Ok(Body::empty().into_response())
+        }
+        ("metadata", &Method::GET) => {
+            check_node(cx, query)?;
+            let change = NodeRequest::Metadata(MetaChange::new());
+            response::plain(query, &ask_node(cx, change).await?)
+        }
+        ("metadata", &(Method::PUT | Method::POST)) => {
+            let request: MetadataRequest = body::decode(sent)?;
+            check_known(cx, &request.node_id)?;
+            check_keys(&request.meta)?;
+            response::plain(query, &ask_node(cx, NodeRequest::Metadata(request.meta)).await?)
+        }
+        ("stats" | "gc" | "metadata", _) => Err(HttpError::method()),
+        ("identity" | "identity/renew", _) => Err(HttpError::later("a node's signed identity")),
+        _ => Err(HttpError::nowhere()),
+    }
+}
+
+async fn ask_node(cx: &Context, request: NodeRequest) -> Result<Value, HttpError> {
+    cx.local()?.node(request).await.map_err(|error| failed(&error))
+}
+
+async fn ask_alloc(
+    cx: &Context,
+    alloc: &AllocId,
+    request: AllocRequest,
+) -> Result<Value, HttpError> {
+    cx.local()?.alloc(alloc.clone(), request).await.map_err(|error| failed(&error))
+}
+
+fn check_keys(change: &MetaChange) -> Result<(), HttpError> {
+    if change.is_empty() {
+        return Err(HttpError::bad_request("missing required Meta object"));
+    }
+    let is_name = |part: &str| {
+        part.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
+    };
+    match change.keys().find(|key| !key.split('.').all(is_name)) {
+        None => Ok(()),
+        Some(key) => Err(HttpError::bad_request(format!(
+            "\"{key}\" is invalid; metadata keys must be valid dotted hcl identifiers"
+        ))),
+    }
+}
+
+/// Whether the node that is named, if one is, is this one: any other that is known was asked itself.
+pub(crate) fn check_node(cx: &Context, query: &Query) -> Result<(), HttpError> {
+    check_known(cx, query.text("node_id"))
+}
+
+fn check_known(cx: &Context, id: &str) -> Result<(), HttpError> {
+    if id.is_empty() {
+        return Ok(());
+    }
+    check_id("node", id)?;
+    if cx.local.as_ref().is_some_and(|own| own.is(&NodeId::from(id))) {
+        return Ok(());
+    }
+    Err(HttpError::of(Kind::Internal, format!("Unknown node {id}")))
+}
+
+/// The allocation with that id. Nomad: an id that is not whole is refused before anything is looked up.
+fn alloc_id(cx: &Context, id: &str) -> Result<AllocId, HttpError> {
+    if id.is_empty() {
+        return Err(HttpError::bad_request("must provide a valid alloc id"));
+    }
+    check_id("alloc", id)?;
+    let known = AllocId::from(id);
+    match &cx.watch {
+        Some(watch) if watch.state().alloc(&known).is_none() => {
+            Err(HttpError::not_found(format!("Unknown allocation \"{id}\"")))
+        }
+        Some(_) | None => Ok(known),
+    }
+}
+
+async fn files(cx: &Context, method: &Method, what: &str, id: &str, query: &Query) -> Answer {
+    if !matches!(what, "ls" | "stat" | "cat" | "readat" | "stream" | "logs") {
+        // Nomad: so it is, 404 with the text of 405.
+        return Err(HttpError::not_found("Invalid method"));
+    }
+    if *method != Method::GET {
+        return Err(HttpError::method());
+    }
+    let alloc = alloc_id(cx, id)?;
+    match what {
+        "ls" => {
+            let path = query.given("path").unwrap_or("/").to_owned();
+            response::plain(query, &ask_alloc(cx, &alloc, AllocRequest::Ls { path }).await?)
+        }
+        "stat" => {
+            let path = file_name(query).map_err(HttpError::bad_request)?;
+            response::plain(query, &ask_alloc(cx, &alloc, AllocRequest::Stat { path }).await?)
+        }
+        "cat" => {
+            let whole = |path| ReadRequest::File { path, offset: 0, limit: None };
+            read(cx, alloc, file_name(query).map(whole)).await
+        }
+        "readat" => read(cx, alloc, part(query)).await,
+        "stream" => stream(cx, alloc, query).await,
+        _ => logs(cx, alloc, query).await,
+    }
+}
+
+fn file_name(query: &Query) -> Result<String, String> {
+    query.given("path").map(str::to_owned).ok_or_else(|| "must provide a file name".to_owned())
+}
+
+/// Nomad: the words of Go's standard library.
+fn whole_number(what: &str, text: &str) -> Result<i64, String> {
+    text.parse().map_err(|_| {
+        format!("error parsing {what}: strconv.ParseInt: parsing \"{text}\": invalid syntax")
+    })
+}
+
+fn part(query: &Query) -> Result<ReadRequest, String> {
+    let path = file_name(query)?;
+    let offset = whole_number("offset", query.text("offset"))?;
+    let limit = query.given("limit").map(|text| whole_number("limit", text)).transpose()?;
+    let limit = limit.and_then(|limit| u64::try_from(limit).ok()).filter(|limit| *limit > 0);
+    Ok(ReadRequest::File { path, offset: u64::try_from(offset).unwrap_or_default(), limit })
+}
+
+/// Nomad: what goes wrong while a file is read is told as the body of a 200.
+async fn read(cx: &Context, alloc: AllocId, part: Result<ReadRequest, String>) -> Answer {
+    let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
+    let request = match part {
+        Ok(request) => request,
+        Err(text) => return Ok((kind, text).into_response()),
+    };
+    // A task wrote it: a browser must not take it for a page of the agent.
+    let careful = [
+        (header::CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'; sandbox"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::X_XSS_PROTECTION, "1; mode=block"),
+    ];
+    Ok(match cx.local()?.read(alloc, request).await {
+        Ok(pieces) => {
+            let bytes = pieces.map(|piece| piece.map(|piece| piece.data));
+            (kind, careful, Body::from_stream(bytes)).into_response()
+        }
+        Err(error) => (kind, [(FAILED, "true")], error.text).into_response(),
+    })
+}
+
+fn origin(query: &Query) -> Result<Origin, HttpError> {
+    let offset = match query.given("offset") {
+        None => 0,
+        Some(text) => {
+            let offset = whole_number("offset", text).map_err(HttpError::bad_request)?;
+            u64::try_from(offset).unwrap_or_default()
+        }
+    };
+    match query.text("origin") {
+        "" | "start" => Ok(Origin::Start(offset)),
+        "end" => Ok(Origin::End(offset)),
+        _ => Err(HttpError::bad_request("origin must be start or end")),
+    }
+}
+
+fn follow(query: &Query, default: bool) -> Result<bool, HttpError> {
+    query.flag("follow", default).map_err(|_| {
+        HttpError::bad_request(format!(
+            "failed to parse follow field to boolean: strconv.ParseBool: parsing \"{}\": invalid syntax",
+            query.text("follow")
+        ))
+    })
+}
+
+async fn stream(cx: &Context, alloc: AllocId, query: &Query) -> Answer {
+    let path = file_name(query).map_err(HttpError::bad_request)?;
+    let follow = follow(query, true)?;
+    let request = ReadRequest::Stream { path, origin: origin(query)?, follow };
+    let pieces = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
+    Ok(framed(frames(pieces), "text/plain; charset=utf-8"))
+}
+
+fn client_error(error: &NodeApiError) -> HttpError {
+    match error.kind {
+        Kind::Invalid | Kind::NotFound => HttpError::bad_request(error.text.clone()),
+        Kind::Conflict | Kind::Denied | Kind::Busy | Kind::Unavailable | Kind::Internal => {
+            failed(error)
+        }
+    }
+}
+
+async fn logs(cx: &Context, alloc: AllocId, query: &Query) -> Answer {
+    let Some(task) = query.given("task") else {
+        return Err(HttpError::bad_request("must provide task name"));
+    };
+    let stderr = match query.text("type") {
+        "stdout" => false,
+        "stderr" => true,
+        _ => return Err(HttpError::bad_request("must provide log type (stdout/stderr)")),
+    };
+    let request = ReadRequest::Log {
+        task: task.to_owned(),
+        stderr,
+        origin: origin(query)?,
+        follow: follow(query, false)?,
+    };
+    let pieces = cx.local()?.read(alloc, request).await.map_err(|error| client_error(&error))?;
+    if query.flag("plain", false)? {
+        let bytes = pieces.map(|piece| piece.map(|piece| piece.data));
+        let kind = [(header::CONTENT_TYPE, "text/plain")];
+        return Ok((kind, Body::from_stream(bytes)).into_response());
+    }
+    Ok(framed(frames(pieces), "application/json"))
+}
+
+/// Frames on their way.
+type Frames = BoxStream<'static, LocalResult<Bytes>>;
+
+fn frames(pieces: Pieces) -> Frames {
+    pieces.map(|piece| piece.map(|piece| Bytes::from(frames_of(&piece)))).boxed()
+}
+
+/// Nomad's frames: JSON objects one after the other, an empty one after a second of silence.
+pub(crate) fn framed(frames: Frames, kind: &'static str) -> Response {
+    let frames = futures::stream::unfold(Some(frames), |frames| async move {
+        let mut frames = frames?;
+        match tokio::time::timeout(Duration::from_secs(1), frames.next()).await {
+            Ok(None) => None,
+            Ok(Some(Ok(frame))) => Some((Ok(frame), Some(frames))),
+            Ok(Some(Err(error))) => Some((Err(error), None)),
+            Err(_) => Some((Ok(Bytes::from_static(b"{}")), Some(frames))),
+        }
+    });
+    ([(header::CONTENT_TYPE, kind)], Body::from_stream(frames)).into_response()
+}
+
+fn frames_of(piece: &Piece) -> Vec<u8> {
+    use base64::Engine as _;
+    let mut out = Vec::new();
+    let start = piece.offset.saturating_sub(piece.data.len() as u64);
+    let mut at = start;
+    let chunks: Vec<&[u8]> =
+        if piece.data.is_empty() { vec![&[]] } else { piece.data.chunks(MAX_FRAME).collect() };
+    for chunk in chunks {
+        at += chunk.len() as u64;
+        let mut frame = json!({ "Offset": at, "File": piece.file });
+        if !chunk.is_empty() {
+            frame["Data"] = base64::engine::general_purpose::STANDARD.encode(chunk).into();
+        }
+        if !piece.event.is_empty() {
+            frame["FileEvent"] = piece.event.clone().into();
+        }
+        out.extend_from_slice(frame.to_string().as_bytes());
+    }
+    out
+}
+
+/// What the checks of an allocation found last. Nomad: nothing is null.
+pub(crate) async fn checks(cx: &Context, query: &Query, id: &AllocId) -> Answer {
+    let checks = ask_alloc(cx, id, AllocRequest::Checks).await?;
+    let found = checks.as_object().is_some_and(|checks| !checks.is_empty());
+    response::plain(query, &if found { checks } else { Value::Null })
+}
+
+async fn allocation(
+    cx: &Context,
+    method: &Method,
+    id: &AllocId,
+    what: &str,
+    query: &Query,
+    sent: &Bytes,
+) -> Answer {
+    let write = matches!(*method, Method::PUT | Method::POST);
+    if !matches!(what, "stats" | "checks" | "restart" | "signal" | "gc" | "pause") {
+        return Err(HttpError::not_found("resource not found"));
+    }
+    let id = &alloc_id(cx, id.as_str())?;
+    match what {
+        "stats" if *method == Method::GET => {
+            let task = query.given("task").map(str::to_owned);
+            response::plain(query, &ask_alloc(cx, id, AllocRequest::Stats { task }).await?)
+        }
+        "checks" if *method == Method::GET => checks(cx, query, id).await,
+        "restart" if write => {
+            let request: RestartRequest = body::decode_or_default(sent)?;
+            let task = Some(request.task_name).filter(|task| !task.is_empty());
+            let request = match (task, request.all_tasks) {
+                (Some(_), true) => {
+                    let text = "task name cannot be set when restarting all tasks";
+                    return Err(HttpError::of(Kind::Internal, text));
+                }
+                (None, true) => AllocRequest::RestartAll,
+                (task, false) => AllocRequest::Restart { task },
+            };
+            ask_alloc(cx, id, request).await.map_err(HttpError::into_internal)?;
+            response::plain(query, &json!({ "Index": 0 }))
+        }
+        "pause" => Err(HttpError::of(Kind::Internal, "Enterprise only")),
+        "signal" if write => {
+            let SignalRequest { task, signal } = body::decode(sent)?;
+            let task = Some(task).filter(|task| !task.is_empty());
+            let signalled = ask_alloc(cx, id, AllocRequest::Signal { task, signal }).await;
+            signalled.map_err(HttpError::into_internal)?;
+            response::plain(query, &json!({ "Index": 0 }))
+        }
+        "gc" => {
+            let collected = ask_alloc(cx, id, AllocRequest::Collect).await;
+            collected.map_err(HttpError::into_internal)?;
+            Ok(Body::empty().into_response())
+        }
+        _ => Err(HttpError::method()),
+    }
+}

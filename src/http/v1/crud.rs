@@ -1,0 +1,127 @@
+//! ◇ Tables of plain rows: namespaces and node pools.
+
+use base64::Engine as _;
+use serde_json::{Value, json};
+use sha2::Digest as _;
+use stead_model::acl::Right;
+use stead_model::acl::rules::NodePoolCapability;
+use stead_state::command::RowTable;
+use stead_state::{RowKey, Table, Topic};
+use stead_sys::error::{self, Kind};
+
+use crate::blocking_query;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// A namespace or a pool with the fields that Nomad always shows.
+fn view(table: RowTable, row: &Value) -> Value {
+    let mut view = row.clone();
+    let defaults = match table {
+        RowTable::NodePools => json!({ "Hash": null, "NodeIdentityTTL": DAY }),
+        RowTable::Namespaces => json!({
+            "Hash": "",
+            "ConsulConfiguration": null,
+            "VaultConfiguration": null,
+            "OptionalExtraClaims": null,
+            "RequiredExtraClaims": null,
+        }),
+        RowTable::SchedulerConfig
+        | RowTable::AutopilotConfig
+        | RowTable::ScalingPolicies
+        | RowTable::ScalingEvents
+        | RowTable::PeriodicLaunches
+        | RowTable::Salts => json!({}),
+    };
+    for (key, value) in defaults.as_object().into_iter().flatten() {
+        if view.get(key).is_none() {
+            view[key] = value.clone();
+        }
+    }
+    view
+}
+
+/// How long the identity of a node lives unless its pool says otherwise; nanoseconds.
+const DAY: i64 = 86_400_000_000_000;
+
+/// `GET /v1/namespaces` or `/v1/node/pools`.
+pub(crate) async fn list(cx: &Context, query: &Query, rows: RowTable, table: Table) -> Answer {
+    let prefix = query.text("prefix").to_owned();
+    blocking_query::rows(cx, query, &[Topic::Table(table)], |state| {
+        let found = state.rows(rows).filter(|(key, _)| key.starts_with(&prefix));
+        let found = found.filter(|(key, _)| query.allows(seen_with(rows, key)));
+        let found = found.map(|(key, row)| (key.to_string(), view(rows, &row.value))).collect();
+        (state.table_index(table), found)
+    })
+    .await
+}
+
+/// What lets somebody see that a row is there.
+pub(crate) fn seen_with(rows: RowTable, key: &str) -> Right<'_> {
+    match rows {
+        RowTable::Namespaces => Right::Anything(key),
+        RowTable::NodePools => Right::NodePool(key, NodePoolCapability::Read),
+        RowTable::SchedulerConfig
+        | RowTable::AutopilotConfig
+        | RowTable::ScalingPolicies
+        | RowTable::ScalingEvents
+        | RowTable::PeriodicLaunches
+        | RowTable::Salts => Right::Management,
+    }
+}
+
+/// `GET /v1/namespace/<name>` or `/v1/node/pool/<name>`.
+pub(crate) async fn one(
+    cx: &Context,
+    query: &Query,
+    (rows, table): (RowTable, Table),
+    (key, missing): (&str, &str),
+) -> Answer {
+    blocking_query::object(
+        cx,
+        query,
+        &[Topic::Row(RowKey::Row(rows, key.into()))],
+        missing,
+        |state| match state.row(rows, key) {
+            Some(row) => (row.modify_index, Some(view(rows, &row.value))),
+            None => (state.table_index(table), None),
+        },
+    )
+    .await
+}
+
+/// Stores a row, with a hash that tells contents apart and means nothing else.
+pub(crate) async fn put(cx: &Context, rows: RowTable, name: &str, mut row: Value) -> Answer {
+    row["Hash"] = hash(&row).into();
+    let stored = cx.server()?.put_row(rows, name, row, None).await;
+    Ok(response::done(stored.map_err(HttpError::refused)?))
+}
+
+/// Tells contents apart.
+pub(crate) fn hash(contents: &Value) -> String {
+    let hash = sha2::Sha256::digest(contents.to_string());
+    base64::engine::general_purpose::STANDARD.encode(hash)
+}
+
+/// Removes a row, unless `users` names somebody who needs it.
+pub(crate) async fn delete(cx: &Context, rows: RowTable, name: &str, users: &[String]) -> Answer {
+    if !users.is_empty() {
+        return Err(HttpError::of(Kind::Internal, error::several(users)));
+    }
+    let deleted = cx.server()?.delete_row(rows, name).await;
+    Ok(response::done(deleted.map_err(HttpError::refused)?))
+}
+
+/// What is wrong with a name, of letters, digits and `more`, or with a description. `rule` is said of a bad name.
+pub(crate) fn faults((name, more, rule): (&str, &str, &str), description: &str) -> Option<String> {
+    let good = |c: char| c.is_ascii_alphanumeric() || more.contains(c);
+    let mut errors = Vec::new();
+    if !(1..=128).contains(&name.len()) || !name.chars().all(good) {
+        errors.push(format!("invalid name \"{name}\"{rule}"));
+    }
+    if description.len() > 256 {
+        errors.push("description longer than 256".to_owned());
+    }
+    (!errors.is_empty()).then(|| error::several(&errors))
+}

@@ -1,0 +1,242 @@
+//! ◇ `/v1/client/allocation/:id/exec`: a command in a task over a WebSocket, Nomad's frames of JSON.
+
+use std::time::Duration;
+
+use axum::extract::FromRequestParts as _;
+use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade};
+use axum::http::Request;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::stream::SplitSink;
+use futures::{SinkExt as _, StreamExt as _};
+use serde_json::{Value, json};
+use stead_model::AllocId;
+use stead_sys::error::Kind;
+use tokio::sync::mpsc;
+
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::middleware::auth;
+use crate::middleware::reauth::Standing;
+use crate::node_api::{ExecInput, ExecOutput, ExecRequest, ExecSession, NodeApiError};
+use crate::query::Query;
+use crate::response::Answer;
+
+/// Sent when nothing else was for so long, so that both sides know the other is there.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+
+/// How long somebody who connected has to say who it is.
+const INTRODUCTION: Duration = Duration::from_secs(10);
+
+/// No message may be longer: clients send what is typed in pieces of some kilobytes, and the first before it is known whose it is.
+const LONGEST: usize = 1024 * 1024;
+
+/// Takes over the connection and runs the command. What is wrong is told when it is closed.
+pub(crate) async fn run(cx: &Context, request: Request<Bytes>, id: &str, query: &Query) -> Answer {
+    let (mut parts, _) = request.into_parts();
+    let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, cx).await.map_err(|error| {
+        tracing::debug!(%error, "exec without a websocket");
+        HttpError::of(Kind::Internal, "websocket connection not found in context")
+    })?;
+    let command: Vec<String> = serde_json::from_str(query.text("command")).map_err(|error| {
+        HttpError::bad_request(format!("command: it must be a JSON list of texts: {error}"))
+    })?;
+    let request = ExecRequest {
+        task: query.text("task").to_owned(),
+        command,
+        tty: query.flag("tty", false)?,
+    };
+    let handshake = query.flag("ws_handshake", false)?;
+    let known = (!handshake).then(|| Standing::of_guest(cx, query, &parts.uri));
+    let head = Request::from_parts(parts, ());
+    let (cx, alloc) = (cx.clone(), AllocId::from(id));
+    let upgrade = upgrade.max_message_size(LONGEST).max_frame_size(LONGEST);
+    Ok(upgrade.on_upgrade(move |socket| async move {
+        let mut socket = socket;
+        let admitted = match known {
+            Some(standing) => Ok(standing),
+            None => introduced(&cx, &mut socket, &head).await,
+        };
+        let ended = match admitted {
+            Ok(standing) => {
+                let session = session(&cx, &mut socket, &alloc, request);
+                tokio::select! {
+                    biased;
+                    ended = session => ended,
+                    // Dropping the session ends the command.
+                    () = standing.over() => Err(end(POLICY, "the right to run it has ended")),
+                }
+            }
+            Err(refused) => Err(refused),
+        };
+        let frame = match ended {
+            Ok(()) => CloseFrame { code: 1000, reason: "".into() },
+            Err(end) => end,
+        };
+        // The peer may have gone already.
+        drop(socket.send(Message::Close(Some(frame))).await);
+    }))
+}
+
+/// The first message says who asks: `{"version": 1, "auth_token": "…"}`.
+async fn introduced(
+    cx: &Context,
+    socket: &mut WebSocket,
+    head: &Request<()>,
+) -> Result<Standing, CloseFrame> {
+    let message = match tokio::time::timeout(INTRODUCTION, socket.recv()).await {
+        Ok(Some(Ok(message))) => message.into_text().unwrap_or_default(),
+        Ok(Some(Err(_)) | None) | Err(_) => return Err(end(POLICY, "failed to read handshake")),
+    };
+    let said: Value = serde_json::from_str(&message).unwrap_or_default();
+    if said["version"] != 1 {
+        return Err(end(POLICY, "unexpected handshake value"));
+    }
+    let token = said["auth_token"].as_str().unwrap_or_default();
+    let admitted = auth::admit_late(cx, head, token).await;
+    admitted
+        .map(|query| Standing::of_guest(cx, &query, head.uri()))
+        .map_err(|refused| end(POLICY, refused.text()))
+}
+
+/// RFC 6455, section 7.4.1: what was asked cannot be done.
+const POLICY: u16 = 1008;
+/// And: it was tried.
+const FAILED: u16 = 1011;
+
+fn end(code: u16, text: &str) -> CloseFrame {
+    // RFC 6455, section 5.5: a control frame holds at most 125 bytes, two of them the code.
+    const ROOM: usize = 123;
+    const CUT: &str = "…";
+    let reason = if text.len() <= ROOM {
+        text.to_owned()
+    } else {
+        format!("{}{CUT}", &text[..text.floor_char_boundary(ROOM - CUT.len())])
+    };
+    CloseFrame { code, reason: reason.into() }
+}
+
+async fn session(
+    cx: &Context,
+    socket: &mut WebSocket,
+    alloc: &AllocId,
+    request: ExecRequest,
+) -> Result<(), CloseFrame> {
+    if request.command.is_empty() {
+        return Err(end(POLICY, "command is not present"));
+    }
+    if let Some(watch) = &cx.watch
+        && watch.state().alloc(alloc).is_none()
+    {
+        return Err(end(POLICY, &format!("Unknown allocation \"{alloc}\"")));
+    }
+    let Ok(local) = cx.local() else {
+        return Err(end(POLICY, "client is not enabled on this agent"));
+    };
+    // A terminal has one stream.
+    let streams: Streams = if request.tty { &["stdout"] } else { &["stdout", "stderr"] };
+    let opened = local.exec(alloc.clone(), request).await;
+    let session = opened.map_err(|error| end(FAILED, &error.text))?;
+    pass(socket, session, streams).await.map_err(|error| end(FAILED, &error.text))
+}
+
+/// Names of those that the command writes to.
+type Streams = &'static [&'static str];
+
+/// Passes everything on until the command has ended or the peer has gone. Neither direction waits for the other: a command
+/// may not read on before its output is taken.
+async fn pass(
+    socket: &mut WebSocket,
+    session: ExecSession,
+    streams: Streams,
+) -> Result<(), NodeApiError> {
+    let (mut to_peer, mut from_peer) = socket.split();
+    let ExecSession { input, output } = session;
+    let hear = async {
+        loop {
+            match from_peer.next().await {
+                Some(Ok(Message::Text(text))) => told(&input, &text).await,
+                Some(Ok(Message::Binary(bytes))) => {
+                    told(&input, &String::from_utf8_lossy(&bytes)).await;
+                }
+                Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
+                Some(Ok(Message::Close(_)) | Err(_)) | None => return,
+            }
+        }
+    };
+    // Dropping the session ends the command.
+    tokio::select! {
+        biased;
+        // The peer left. First, so that it is heard while the command prints without end.
+        () = hear => Ok(()),
+        ended = tell(&mut to_peer, output, streams) => ended,
+    }
+}
+
+/// Tells the peer what the command prints, and its end.
+async fn tell(
+    peer: &mut Peer<'_>,
+    mut output: mpsc::Receiver<Result<ExecOutput, NodeApiError>>,
+    streams: Streams,
+) -> Result<(), NodeApiError> {
+    loop {
+        let frame = match tokio::time::timeout(HEARTBEAT, output.recv()).await {
+            Ok(Some(Ok(ExecOutput::Stdout(data)))) => frame("stdout", &data),
+            Ok(Some(Ok(ExecOutput::Stderr(data)))) => frame("stderr", &data),
+            Ok(Some(Ok(ExecOutput::Exited(code)))) => return tell_end(peer, code, streams).await,
+            Ok(Some(Err(error))) => return Err(error),
+            Ok(None) => {
+                let text = "the command's end is not known".to_owned();
+                return Err(NodeApiError { kind: Kind::Internal, text });
+            }
+            Err(_) => json!({}),
+        };
+        if send(peer, frame).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+async fn tell_end(peer: &mut Peer<'_>, code: i32, streams: Streams) -> Result<(), NodeApiError> {
+    let result = if code == 0 { json!({}) } else { json!({ "exit_code": code }) };
+    let closed = streams.iter().map(|stream| json!({ *stream: { "close": true } }));
+    for frame in closed.chain([json!({ "exited": true, "result": result })]) {
+        // A peer that has gone needs no more.
+        drop(send(peer, frame).await);
+    }
+    Ok(())
+}
+
+fn frame(stream: &str, data: &Bytes) -> Value {
+    json!({ stream: { "data": STANDARD.encode(data) } })
+}
+
+type Peer<'a> = SplitSink<&'a mut WebSocket, Message>;
+
+async fn send(peer: &mut Peer<'_>, frame: Value) -> Result<(), axum::Error> {
+    peer.send(Message::Text(frame.to_string().into())).await
+}
+
+/// What the peer sent, for the command. An empty object is a sign of life.
+async fn told(command: &mpsc::Sender<ExecInput>, text: &str) {
+    let Ok(frame) = serde_json::from_str::<Value>(text) else { return };
+    let mut inputs = Vec::new();
+    if let Some(data) = frame["stdin"]["data"].as_str().and_then(|data| STANDARD.decode(data).ok())
+    {
+        inputs.push(ExecInput::Stdin(Bytes::from(data)));
+    }
+    if frame["stdin"]["close"] == true {
+        inputs.push(ExecInput::Close);
+    }
+    let size = |field: &str| frame["tty_size"][field].as_u64().and_then(|n| u16::try_from(n).ok());
+    if let (Some(width), Some(height)) = (size("width"), size("height")) {
+        inputs.push(ExecInput::Resize { width, height });
+    }
+    for input in inputs {
+        // A command that ended takes nothing any more; its end is on the way.
+        if command.send(input).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! ◇ A job as somebody sent it, and what becomes of it in this cluster.
+
+use axum::body::Bytes;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use stead_api::admission::{self, Errors, Invalid, JobLimits, Surroundings, Warnings};
+use stead_model::Job;
+use stead_model::acl::Right;
+use stead_model::acl::rules::HostVolumeCapability;
+use stead_state::command::RowTable;
+use stead_sys::error::Kind;
+
+use super::namespaces;
+use crate::body;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+
+/// What a job is checked against: the namespaces and pools that exist, and the region.
+fn surroundings(cx: &Context) -> Result<Surroundings, HttpError> {
+    let state = cx.state()?;
+    let keys = |table| state.rows(table).map(|(key, _)| key.to_string()).collect();
+    Ok(Surroundings {
+        limits: cx.facts.job_limits(),
+        region: cx.facts.region(),
+        namespaces: keys(RowTable::Namespaces),
+        node_pools: keys(RowTable::NodePools),
+        memory_oversubscription: cx.server()?.scheduler_config().memory_oversubscription_enabled,
+    })
+}
+
+/// A job as it was sent, with the keys that were not understood.
+#[derive(Debug)]
+pub(crate) struct SentJob {
+    job: Box<stead_api::job::Job>,
+    dropped: Vec<String>,
+}
+
+impl SentJob {
+    /// Reads a job that is not part of a request.
+    pub(crate) fn read(job: Value) -> Result<Self, HttpError> {
+        let (job, dropped) = stead_api::job::Job::decode(job).map_err(body::unreadable)?;
+        Ok(Self { job: Box::new(job), dropped })
+    }
+
+    /// Its ID; empty when it has none.
+    pub(crate) fn id(&self) -> &str {
+        self.job.id.as_deref().unwrap_or_default()
+    }
+
+    /// In the namespace that the request names, if it names one.
+    pub(crate) fn in_namespace(mut self, namespace: &str) -> Self {
+        if !namespace.is_empty() {
+            self.job.namespace = Some(namespace.to_owned());
+        }
+        self
+    }
+
+    /// With every default filled in, whether it breaks rules or not.
+    pub(crate) fn canonical(self) -> Job {
+        self.job.canonical(JobLimits::default().default_priority)
+    }
+}
+
+/// Reads a request that holds a job.
+pub(crate) fn read_request<T: DeserializeOwned>(
+    sent: &Bytes,
+    take: impl FnOnce(&mut T) -> Option<Box<stead_api::job::Job>>,
+) -> Result<(T, Option<SentJob>), HttpError> {
+    let read = stead_api::decode::from_value_noting::<T>(body::parse(sent)?);
+    let (mut request, dropped) = read.map_err(body::unreadable)?;
+    let of_job = dropped.iter().filter_map(|key| key.split_once('.'));
+    let of_job = of_job.filter(|(first, _)| first.eq_ignore_ascii_case("job"));
+    let dropped = of_job.map(|(_, key)| key.to_owned()).collect();
+    let job = take(&mut request).map(|job| SentJob { job, dropped });
+    Ok((request, job))
+}
+
+/// Refuses everybody but management while the servers are told to take no jobs.
+pub(crate) fn accepting(cx: &Context, query: &Query) -> Result<(), HttpError> {
+    let is_open = !cx.server()?.scheduler_config().reject_job_registration;
+    if is_open || query.allows(Right::Management) {
+        return Ok(());
+    }
+    let text = "Job registration, dispatch, and scale are disabled by the scheduler configuration";
+    Err(HttpError::of(Kind::Denied, text))
+}
+
+/// Fills a job's defaults and checks it. Its templates, too: what is no template will never start a task.
+fn look(cx: &Context, sent: SentJob) -> Result<Result<(Job, Warnings), Invalid>, HttpError> {
+    let state = cx.state()?;
+    let admitted = admission::admit(*sent.job, &sent.dropped, &surroundings(cx)?);
+    Ok(admitted.and_then(|(job, mut warnings)| {
+        let (mut errors, nothing) = (Errors::default(), serde_json::Map::new());
+        for forbidden in namespaces::forbidden(&state, &job) {
+            errors.push(forbidden);
+        }
+        for task in job.task_groups.iter().flat_map(|group| &group.tasks) {
+            let config = task.config.as_ref().unwrap_or(&nothing);
+            if let Some(why) = cx.facts.config_error(&task.driver, config) {
+                warnings.ours.push(format!("task \"{}\" will not start: {why}", task.name));
+            }
+            for template in &task.templates {
+                let delimiters = (template.left_delim.as_str(), template.right_delim.as_str());
+                let (name, text) = (&template.dest_path, &template.embedded_tmpl);
+                if let Some(why) = cx.facts.template_error(name, text, delimiters) {
+                    errors.push(format!("task \"{}\": {why}", task.name));
+                }
+            }
+        }
+        if errors.is_empty() { Ok((job, warnings)) } else { Err(Invalid::Rules(errors)) }
+    }))
+}
+
+/// As [`look`], for who may; its warnings come with it.
+pub(crate) fn admit(
+    cx: &Context,
+    query: &Query,
+    sent: SentJob,
+) -> Result<(Job, String), HttpError> {
+    match look(cx, sent)? {
+        Ok((job, warnings)) => {
+            // Whatever the request said of its namespace, this is where it would run.
+            query.allow(query.asker().seen.right(&job.namespace))?;
+            check_volumes(query, &job)?;
+            Ok((job, warnings.text()))
+        }
+        Err(Invalid::SystemScaling) => {
+            Err(HttpError::bad_request(Invalid::SystemScaling.to_string()))
+        }
+        Err(invalid) => Err(HttpError::from_error(invalid.kind(), &invalid)),
+    }
+}
+
+/// Whether who asks may have a job run again that the cluster knows: what is allowed may have changed, and is not the same for all.
+pub(crate) fn readmit(cx: &Context, query: &Query, job: &Job) -> Result<(), HttpError> {
+    check_volumes(query, job)?;
+    let (state, mut errors) = (cx.state()?, Errors::default());
+    for forbidden in namespaces::forbidden(&state, job) {
+        errors.push(forbidden);
+    }
+    if errors.is_empty() {
+        return Ok(());
+    }
+    let invalid = Invalid::Rules(errors);
+    Err(HttpError::from_error(invalid.kind(), &invalid))
+}
+
+/// A job may use the volumes of hosts that who sends it may mount.
+fn check_volumes(query: &Query, job: &Job) -> Result<(), HttpError> {
+    let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values());
+    for volume in volumes.filter(|volume| volume.kind != "csi") {
+        let what = if volume.read_only {
+            HostVolumeCapability::MountReadonly
+        } else {
+            HostVolumeCapability::MountReadwrite
+        };
+        query.allow(Right::HostVolume(&volume.source, what))?;
+    }
+    Ok(())
+}
+
+/// What is wrong with a job, as an answer.
+#[derive(Debug, Default)]
+pub(crate) struct Checked {
+    /// Each by itself.
+    pub(crate) errors: Vec<String>,
+    /// All of them as one text.
+    pub(crate) text: String,
+    /// What is worth knowing when nothing is wrong.
+    pub(crate) warnings: String,
+}
+
+/// As [`admit`], but what is wrong is an answer.
+pub(crate) fn check(cx: &Context, sent: SentJob) -> Result<Checked, HttpError> {
+    Ok(match look(cx, sent)? {
+        Ok((_, warnings)) => Checked { warnings: warnings.text(), ..Checked::default() },
+        Err(invalid) => {
+            Checked { errors: invalid.list(), text: invalid.to_string(), warnings: String::new() }
+        }
+    })
+}

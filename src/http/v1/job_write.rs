@@ -1,0 +1,228 @@
+//! ◇ Writes of jobs: register, deregister, plan, evaluate, validate.
+
+use axum::body::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use stead_model::job::JobSubmission;
+use stead_model::plan::PlanAnnotations;
+use stead_model::{EvalId, Index, Job, JobKey, Timestamp};
+use stead_server::{DeregisterJob, Failed, JobChanged, Kept, RegisterJob};
+
+use super::job_submission;
+use crate::body;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// `PUT /v1/jobs` and `/v1/validate/job`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "Nomad's request")]
+struct RegisterRequest {
+    /// The job, as it was sent.
+    job: Option<Box<stead_api::job::Job>>,
+    /// Its source.
+    submission: Option<JobSubmission>,
+    /// Whether `job_modify_index` must hold.
+    enforce_index: bool,
+    /// The index that must hold.
+    job_modify_index: u64,
+    /// The evaluation's priority.
+    eval_priority: i64,
+    /// Whether groups that exist keep their counts.
+    preserve_counts: bool,
+    /// Whether tasks that exist keep their resources.
+    preserve_resources: bool,
+    /// The namespace.
+    namespace: String,
+}
+
+/// `PUT /v1/job/<id>/plan`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct PlanRequest {
+    /// The job, as it was sent.
+    job: Option<Box<stead_api::job::Job>>,
+    /// Whether the difference is wanted.
+    diff: bool,
+}
+
+/// `PUT /v1/job/<id>/evaluate`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct EvaluateRequest {
+    /// How.
+    eval_options: EvalOptions,
+}
+
+/// How a job is evaluated.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct EvalOptions {
+    /// Whether failed allocations are replaced whatever their policy says.
+    force_reschedule: bool,
+}
+
+/// `PUT /v1/jobs`, or `/v1/job/<id>` with the ID that the job must have.
+pub(crate) async fn register(
+    cx: &Context,
+    query: &Query,
+    sent: &Bytes,
+    path_id: Option<&str>,
+) -> Answer {
+    let (request, job) = job_submission::read_request::<RegisterRequest>(sent, |r| r.job.take())?;
+    let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
+    if job.id().is_empty() {
+        return Err(HttpError::bad_request("Job ID hasn't been provided"));
+    }
+    if path_id.is_some_and(|id| id != job.id()) {
+        return Err(HttpError::bad_request("Job ID does not match name"));
+    }
+    if !matches!(request.eval_priority, 0..=100) {
+        return Err(HttpError::bad_request("Eval priority must be between 1 and 100 inclusively"));
+    }
+    let namespace = query.given("namespace").unwrap_or(&request.namespace);
+    let (job, warnings) = job_submission::admit(cx, query, job.in_namespace(namespace))?;
+    job_submission::accepting(cx, query)?;
+    let registration = RegisterJob {
+        job,
+        submission: request.submission.filter(|s| !s.source.is_empty()),
+        enforce_index: request.enforce_index.then_some(request.job_modify_index),
+        eval_priority: (request.eval_priority > 0).then_some(request.eval_priority),
+        kept: Kept { counts: request.preserve_counts, resources: request.preserve_resources },
+    };
+    let done = cx.server()?.register_job(registration).await.map_err(HttpError::refused)?;
+    changed(query, &done, &warnings)
+}
+
+/// What became of a job, as most writes tell it.
+pub(crate) fn changed(query: &Query, done: &JobChanged, warnings: &str) -> Answer {
+    let told = Changed {
+        eval_id: &done.eval_id,
+        eval_create_index: done.eval_create_index,
+        job_modify_index: done.job_modify_index,
+        warnings,
+        index: done.index,
+        last_contact: 0,
+        known_leader: false,
+        next_token: "",
+    };
+    response::indexed(query, done.index, &told)
+}
+
+/// The answer to most writes of jobs.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Changed<'a> {
+    #[serde(rename = "EvalID")]
+    eval_id: &'a EvalId,
+    eval_create_index: Index,
+    job_modify_index: Index,
+    warnings: &'a str,
+    index: Index,
+    last_contact: u64,
+    known_leader: bool,
+    next_token: &'a str,
+}
+
+/// `DELETE /v1/job/<id>`.
+pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> Answer {
+    // Nomad: a flag it cannot read is 500 here.
+    let flag = |name: &str| query.flag(name, false).map_err(HttpError::into_internal);
+    let wanted = DeregisterJob {
+        purge: flag("purge")?,
+        no_shutdown_delay: flag("no_shutdown_delay")?,
+        eval_priority: query.number("eval_priority")?.filter(|p| *p > 0),
+    };
+    let done = cx.server()?.deregister_job(key, wanted).await.map_err(HttpError::refused)?;
+    response::indexed(
+        query,
+        done.index,
+        &json!({
+            "EvalID": done.eval_id,
+            "EvalCreateIndex": done.eval_create_index,
+            "JobModifyIndex": done.job_modify_index,
+            "VolumeEvalID": "",
+            "VolumeEvalIndex": 0,
+            "Index": done.index,
+            "LastContact": 0,
+            "KnownLeader": false,
+            "NextToken": "",
+        }),
+    )
+}
+
+/// `PUT /v1/job/<id>/evaluate`.
+pub(crate) async fn evaluate(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
+    let request: EvaluateRequest = body::decode_or_default(sent)?;
+    let failed =
+        if request.eval_options.force_reschedule { Failed::Replace } else { Failed::Leave };
+    let done = cx.server()?.evaluate_job(key, failed).await.map_err(HttpError::refused)?;
+    changed(query, &done, "")
+}
+
+/// `PUT /v1/job/<id>/plan`.
+pub(crate) fn plan(cx: &Context, query: &Query, key: &JobKey, sent: &Bytes) -> Answer {
+    let (request, job) = job_submission::read_request::<PlanRequest>(sent, |r| r.job.take())?;
+    let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
+    if job.id().is_empty() {
+        return Err(HttpError::bad_request("Job must have a valid ID"));
+    }
+    if job.id() != &*key.id {
+        return Err(HttpError::bad_request("Job ID does not match"));
+    }
+    let (job, warnings) =
+        job_submission::admit(cx, query, job.in_namespace(query.text("namespace")))?;
+    let outcome = cx.server()?.plan_job(job).map_err(HttpError::refused)?;
+    let diff = request
+        .diff
+        .then(|| diff(outcome.before.as_deref(), &outcome.after, outcome.annotations.as_ref()));
+    let failed = (!outcome.failed.is_empty()).then_some(&outcome.failed);
+    let created = (!outcome.created_evals.is_empty()).then_some(&outcome.created_evals);
+    response::indexed(
+        query,
+        outcome.job_modify_index,
+        &json!({
+            "Annotations": outcome.annotations,
+            "FailedTGAllocs": failed,
+            "JobModifyIndex": outcome.job_modify_index,
+            "CreatedEvals": created,
+            "Diff": diff,
+            "NextPeriodicLaunch": outcome.next_launch.map(Timestamp::rfc3339),
+            "Warnings": warnings,
+            "Index": outcome.job_modify_index,
+        }),
+    )
+}
+
+/// `PUT /v1/validate/job`.
+pub(crate) fn validate(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
+    let (request, job) = job_submission::read_request::<RegisterRequest>(sent, |r| r.job.take())?;
+    let job = job.ok_or_else(|| HttpError::bad_request("Job must be specified"))?;
+    if job.id().is_empty() {
+        return Err(HttpError::bad_request("Job must have a valid ID"));
+    }
+    let namespace = query.given("namespace").unwrap_or(&request.namespace);
+    let checked = job_submission::check(cx, job.in_namespace(namespace))?;
+    response::plain(
+        query,
+        &json!({
+            "DriverConfigValidated": true,
+            "ValidationErrors": (!checked.errors.is_empty()).then_some(checked.errors),
+            "Error": checked.text,
+            "Warnings": checked.warnings,
+        }),
+    )
+}
+
+/// What registering `new` over `old` would change.
+fn diff(
+    old: Option<&Job>,
+    new: &Job,
+    annotations: Option<&PlanAnnotations>,
+) -> stead_api::diff::JobDiff {
+    let mut diff = stead_api::diff::between(old, Some(new));
+    stead_api::diff::annotate(&mut diff, annotations);
+    diff
+}

@@ -1,0 +1,83 @@
+//! ◇ `/v1/operator/keyring/…`: the keys that variables are sealed with.
+
+use axum::http::Method;
+use serde_json::{Value, json};
+use stead_model::root_key::Rotation;
+use stead_model::{KeyId, RootKey, RootKeyState, Timestamp};
+use stead_state::{Table, Topic};
+use stead_sys::error::Kind;
+
+use crate::blocking_query;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// `/v1/operator/keyring/…`.
+pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
+    let write = matches!(*method, Method::PUT | Method::POST);
+    match (path, path.strip_prefix("key/")) {
+        ("keys", _) if *method == Method::GET => list(cx, query).await,
+        ("rotate", _) if write => rotate(cx, query).await,
+        (_, Some(id)) if *method == Method::DELETE => {
+            let removed = cx.server()?.remove_root_key(&KeyId::from(id)).await;
+            let index = removed.map_err(HttpError::refused)?;
+            response::indexed(query, index, &json!({ "Index": index }))
+        }
+        ("keys" | "rotate", _) | (_, Some(_)) => Err(HttpError::method()),
+        _ => Err(HttpError::nowhere()),
+    }
+}
+
+/// A key as everybody may see it.
+fn view(key: &RootKey) -> Value {
+    json!({
+        "KeyID": key.id,
+        "Algorithm": "aes256-gcm",
+        "State": key.state,
+        "CreateTime": key.create_time,
+        "PublishTime": key.publish_time,
+        "CreateIndex": key.create_index,
+        "ModifyIndex": key.modify_index,
+    })
+}
+
+async fn list(cx: &Context, query: &Query) -> Answer {
+    blocking_query::value(cx, query, &[Topic::Table(Table::RootKeys)], |state| {
+        let keys = state.root_keys().map(|key| view(key)).collect();
+        (state.table_index(Table::RootKeys), keys)
+    })
+    .await
+}
+
+async fn rotate(cx: &Context, query: &Query) -> Answer {
+    let parse = |text: &str| {
+        let wrong = || {
+            let text = format!(
+                "invalid publish_time: strconv.ParseInt: parsing \"{text}\": invalid syntax"
+            );
+            HttpError::of(Kind::Internal, text)
+        };
+        text.parse().map(Timestamp).map_err(|_| wrong())
+    };
+    let publish_time = query.given("publish_time").map(parse).transpose()?;
+    let publish_time = publish_time.filter(|time| !time.is_never());
+    let rotation = match (publish_time, query.flag("full", false)?) {
+        (None, false) => Rotation::Now,
+        (None, true) => Rotation::Full,
+        (Some(time), false) => Rotation::Prepublish(time),
+        (Some(_), true) => {
+            let text = "a key that is published first cannot take over in full: use one of full and publish_time";
+            return Err(HttpError::of(Kind::Internal, text));
+        }
+    };
+    let (index, key) = cx.server()?.rotate_root_key(rotation).await.map_err(HttpError::refused)?;
+    let (state, publish_time) = match rotation {
+        Rotation::Prepublish(time) => (RootKeyState::Prepublished, time),
+        Rotation::First | Rotation::Now | Rotation::Full => {
+            (RootKeyState::Active, Timestamp::NEVER)
+        }
+    };
+    let key = view(&RootKey { state, publish_time, ..key });
+    response::indexed(query, index, &json!({ "Key": key, "Index": index }))
+}

@@ -1,0 +1,60 @@
+//! ◇ `/v1/metrics`: what this agent counts of itself, its servers and its node, at the moment somebody asks. Each agent
+//! answers for itself; what all servers know is told by the one that leads, so that nobody counts it three times.
+
+mod encode;
+mod process;
+mod servers;
+mod telemetry;
+
+use axum::http::{Method, header};
+use axum::response::IntoResponse as _;
+use stead_model::Timestamp;
+use stead_model::gauge::Gauge;
+use stead_sys::clock;
+pub use telemetry::Telemetry;
+
+use super::autopilot;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// `GET /v1/metrics`, as JSON or with `?format=prometheus` as Prometheus reads it.
+pub(crate) async fn route(cx: &Context, method: &Method, query: &Query) -> Answer {
+    if *method != Method::GET {
+        return Err(HttpError::method());
+    }
+    let telemetry = cx.facts.telemetry();
+    let is_for_prometheus = query.text("format") == "prometheus";
+    if is_for_prometheus && !telemetry.has_prometheus {
+        return Err(HttpError::unsupported("Prometheus is not enabled"));
+    }
+    let gauges = telemetry.told(gather(cx).await?);
+    if is_for_prometheus {
+        let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+        return Ok((kind, encode::prometheus(&gauges)).into_response());
+    }
+    response::plain(query, &encode::json(&gauges, Timestamp(clock::unix_nanos())))
+}
+
+async fn gather(cx: &Context) -> Result<Vec<Gauge>, HttpError> {
+    let mut gauges = process::gauges();
+    if let Some(server) = &cx.server {
+        gauges.extend(servers::of_log(&server.raft().stats(), server.raft().last_contact()));
+        if let Some(queues) = server.queues().await {
+            gauges.extend(servers::of_state(&server.state()));
+            gauges.extend(servers::of_queues(&queues));
+            let (is_healthy, tolerance) = autopilot::verdict(cx)?;
+            gauges.extend(servers::of_quorum(is_healthy, tolerance));
+        }
+    }
+    if let Some(node) = &cx.local {
+        let own = node.gauges().await;
+        let mut own = own.map_err(|error| HttpError::of(error.kind, error.text))?;
+        if let Some(watch) = &cx.watch {
+            servers::with_standing(&mut own, &watch.state());
+        }
+        gauges.extend(own);
+    }
+    Ok(gauges)
+}

@@ -1,0 +1,50 @@
+//! ◇ What the agent's own process uses, under the names that Prometheus' libraries give it.
+
+use stead_model::gauge::{Gauge, Labels};
+use stead_sys::open_files::OpenFiles;
+
+/// Clock ticks of `proc_pid_stat(5)` in a second, the same on every Linux that people run.
+const TICKS: f64 = 100.0;
+
+pub(super) fn gauges() -> Vec<Gauge> {
+    let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
+    let status = read("/proc/self/status");
+    let of_status = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name));
+        line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
+    };
+    let files = OpenFiles::own().ok();
+    let files = files.map_or((0, 0), |files| (files.count, files.most));
+    let count = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
+    let resident = of_status("VmRSS:") * 1024.0;
+    [
+        ("nomad.runtime.alloc_bytes", resident),
+        ("process.resident_memory_bytes", resident),
+        ("process.threads", of_status("Threads:")),
+        ("process.cpu_seconds_total", seconds(&read("/proc/self/stat"))),
+        ("process.open_fds", count(files.0)),
+        ("process.max_fds", count(files.1)),
+    ]
+    .map(|(name, value)| Gauge::new(name, &Labels::new(), value))
+    .into()
+}
+
+/// ◆ Processor time in user mode and in the kernel. The name of the process, in brackets, may hold anything.
+fn seconds(stat: &str) -> f64 {
+    let after = stat.rsplit_once(") ").map_or("", |(_, after)| after);
+    let ticks = after.split(' ').skip(11).take(2).filter_map(|field| field.parse::<f64>().ok());
+    ticks.sum::<f64>() / TICKS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[expect(clippy::float_cmp, reason = "these numbers are exact")]
+    fn the_processor_time_is_found_behind_any_name() {
+        assert_eq!(seconds("7 (a) b) S 1 7 7 0 -1 4 5 0 0 0 150 50 0 0 20 0"), 2.0);
+        assert_eq!(seconds(""), 0.0);
+        assert!(gauges().iter().any(|gauge| gauge.name == "process.open_fds" && gauge.value > 2.0));
+    }
+}

@@ -1,0 +1,57 @@
+//! ◆ Which numbers are told, as `telemetry { … }` says.
+
+use stead_model::gauge::Gauge;
+
+/// What `/v1/metrics` tells.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Telemetry {
+    /// The label `host` of every number; none where nobody wants it.
+    pub host: Option<String>,
+    /// Whether Prometheus may ask.
+    pub has_prometheus: bool,
+    /// Beginnings of names, and whether what begins so is told. Of several the longest counts.
+    pub filters: Vec<(String, bool)>,
+    /// Whether what begins with none of them is told.
+    pub tells_others: bool,
+}
+
+impl Default for Telemetry {
+    fn default() -> Self {
+        Self { host: None, has_prometheus: true, filters: Vec::new(), tells_others: true }
+    }
+}
+
+impl Telemetry {
+    fn tells(&self, name: &str) -> bool {
+        let named = self.filters.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
+        named.max_by_key(|(prefix, _)| prefix.len()).map_or(self.tells_others, |(_, told)| *told)
+    }
+
+    /// What is told of `gauges`, by name.
+    pub(super) fn told(&self, mut gauges: Vec<Gauge>) -> Vec<Gauge> {
+        gauges.retain(|gauge| self.tells(gauge.name));
+        for gauge in &mut gauges {
+            gauge.labels.extend(self.host.clone().map(|host| ("host", host)));
+        }
+        gauges.sort_by_key(|gauge| gauge.name);
+        gauges
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_prefix_says_whether_a_number_is_told() {
+        let filters = [("nomad.client", false), ("nomad.client.host.cpu", true)];
+        let telemetry = Telemetry {
+            filters: filters.map(|(prefix, told)| (prefix.to_owned(), told)).into(),
+            ..Telemetry::default()
+        };
+        let told = ["nomad.client.uptime", "nomad.client.host.cpu.idle", "nomad.raft.peers"]
+            .map(|name| telemetry.tells(name));
+        assert_eq!(told, [false, true, true]);
+        assert!(!Telemetry { tells_others: false, ..telemetry }.tells("nomad.raft.peers"));
+    }
+}

@@ -1,0 +1,35 @@
+//! Handlers of the `/v1` routes.
+
+pub(crate) mod acl;
+pub(crate) mod acl_tokens;
+pub(crate) mod agent;
+pub(crate) mod allocations;
+pub(crate) mod autopilot;
+pub(crate) mod client;
+pub(crate) mod crud;
+pub(crate) mod deployments;
+pub(crate) mod evaluations;
+pub(crate) mod events;
+pub(crate) mod exec;
+pub(crate) mod images;
+pub(crate) mod job_dispatch;
+pub(crate) mod job_scale;
+pub(crate) mod job_statuses;
+pub(crate) mod job_submission;
+pub(crate) mod job_versions;
+pub(crate) mod job_write;
+pub(crate) mod jobs;
+pub(crate) mod keyring;
+pub(crate) mod metrics;
+pub(crate) mod namespaces;
+pub(crate) mod node_pools;
+pub(crate) mod nodes;
+pub(crate) mod operator;
+pub(crate) mod raft;
+pub(crate) mod search;
+pub(crate) mod services;
+pub(crate) mod snapshot;
+pub(crate) mod unimplemented;
+pub(crate) mod variables;
+pub(crate) mod view;
+pub(crate) mod well_known;

@@ -1,0 +1,149 @@
+//! ◇ `/v1/namespace…`: namespaces of jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::body::Bytes;
+use axum::http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use stead_model::Job;
+use stead_model::task::canonical_driver;
+use stead_state::command::RowTable;
+use stead_state::{State, Table};
+use stead_sys::error::Kind;
+
+use super::crud;
+use crate::body;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::Answer;
+
+const TABLES: (RowTable, Table) = (RowTable::Namespaces, Table::Namespaces);
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Namespace {
+    name: String,
+    description: String,
+    quota: String,
+    meta: Option<BTreeMap<String, String>>,
+    capabilities: Option<Capabilities>,
+}
+
+/// What jobs of a namespace may use.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Capabilities {
+    enabled_task_drivers: Option<Vec<String>>,
+    disabled_task_drivers: Option<Vec<String>>,
+    enabled_network_modes: Option<Vec<String>>,
+    disabled_network_modes: Option<Vec<String>>,
+}
+
+/// What a job uses and its namespace forbids, for people.
+pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
+    let row = state.row(TABLES.0, &job.namespace);
+    let limits: Option<Capabilities> =
+        row.and_then(|row| Option::deserialize(&row.value["Capabilities"]).ok()?);
+    let Some(limits) = limits else { return Vec::new() };
+    let mut forbidden = BTreeSet::new();
+    for group in &job.task_groups {
+        let drivers = (&limits.enabled_task_drivers, &limits.disabled_task_drivers);
+        for task in group.tasks.iter().filter(|task| !is_allowed(&task.driver, drivers)) {
+            forbidden.insert(format!("task driver \"{}\"", task.driver));
+        }
+        let mode = group.network_mode();
+        let mode = if mode.is_empty() { "host" } else { mode };
+        if !is_allowed(mode, (&limits.enabled_network_modes, &limits.disabled_network_modes)) {
+            forbidden.insert(format!("group network mode \"{mode}\""));
+        }
+    }
+    let told = |what| format!("used {what} is not allowed in namespace \"{}\"", job.namespace);
+    forbidden.into_iter().map(told).collect()
+}
+
+type Names = Option<Vec<String>>;
+
+fn is_allowed(name: &str, (enabled, disabled): (&Names, &Names)) -> bool {
+    let has = |names: &Names| {
+        names.iter().flatten().any(|other| canonical_driver(other) == canonical_driver(name))
+    };
+    (enabled.iter().flatten().next().is_none() || has(enabled)) && !has(disabled)
+}
+
+/// `/v1/namespaces`.
+pub(crate) async fn all(cx: &Context, method: &Method, query: &Query, sent: &Bytes) -> Answer {
+    match *method {
+        Method::GET => crud::list(cx, query, TABLES.0, TABLES.1).await,
+        Method::PUT | Method::POST => put(cx, None, sent).await,
+        _ => Err(HttpError::method()),
+    }
+}
+
+/// `/v1/namespace` and `/v1/namespace/<name>`.
+pub(crate) async fn one(
+    cx: &Context,
+    method: &Method,
+    query: &Query,
+    name: &str,
+    sent: &Bytes,
+) -> Answer {
+    match *method {
+        Method::PUT | Method::POST => put(cx, Some(name).filter(|n| !n.is_empty()), sent).await,
+        Method::GET if !name.is_empty() => {
+            crud::one(cx, query, TABLES, (name, "Namespace not found")).await
+        }
+        Method::DELETE if !name.is_empty() => delete(cx, name).await,
+        _ => Err(HttpError::method()),
+    }
+}
+
+async fn put(cx: &Context, path: Option<&str>, sent: &Bytes) -> Answer {
+    let namespace: Namespace = body::decode(sent)?;
+    if path.is_some_and(|name| name != namespace.name) {
+        return Err(HttpError::bad_request("Namespace name does not match request path"));
+    }
+    let name = namespace.name.as_str();
+    let rule = ". Must match regex ^[a-zA-Z0-9-]{1,128}$";
+    if let Some(faults) = crud::faults((name, "-", rule), &namespace.description) {
+        let text = format!("Invalid namespace \"{name}\": {faults}");
+        return Err(HttpError::of(Kind::Internal, text));
+    }
+    let row = json!({
+        "Name": name,
+        "Description": namespace.description,
+        "Quota": namespace.quota,
+        "Meta": namespace.meta.filter(|meta| !meta.is_empty()),
+        "Capabilities": namespace.capabilities,
+        "NodePoolConfiguration": null,
+    });
+    crud::put(cx, TABLES.0, name, row).await
+}
+
+async fn delete(cx: &Context, name: &str) -> Answer {
+    let state = cx.state()?;
+    let refused = |text: String| Err(HttpError::of(Kind::Internal, text));
+    if name == "default" {
+        return refused("can not delete default namespace".to_owned());
+    }
+    if state.row(TABLES.0, name).is_none() {
+        return refused("namespace not found".to_owned());
+    }
+    crud::delete(cx, TABLES.0, name, &users(&state, name, &cx.facts.region())).await
+}
+
+fn users(state: &State, name: &str, region: &str) -> Vec<String> {
+    let of =
+        |what: &str| format!("namespace \"{name}\" has non-terminal {what} in regions: [{region}]");
+    let lives = |job: &&std::sync::Arc<Job>| {
+        job.namespace == name && job.status != stead_model::job::JobStatus::Dead
+    };
+    let jobs = state.jobs().find(lives).map(|_| of("jobs"));
+    let mut allocs = state.allocs_by_prefix("");
+    let allocs = allocs.find(|a| a.namespace == name && !a.is_terminal());
+    let variables = state.variables_by_prefix(name, "").next();
+    let variables =
+        variables.map(|_| format!("namespace \"{name}\" has variables in regions: [{region}]"));
+    jobs.into_iter().chain(allocs.map(|_| of("allocations"))).chain(variables).collect()
+}

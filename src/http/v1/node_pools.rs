@@ -1,0 +1,146 @@
+//! ◇ `/v1/node/pool…`: pools of nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use stead_model::acl::{Level, Right};
+use stead_model::job::JobStatus;
+use stead_state::command::RowTable;
+use stead_state::{State, Table, Topic};
+use stead_sys::error::Kind;
+
+use super::{crud, view};
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::Answer;
+use crate::{blocking_query, body};
+
+const TABLES: (RowTable, Table) = (RowTable::NodePools, Table::NodePools);
+
+/// Every node is in this one.
+const ALL: &str = "all";
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct NodePool {
+    name: String,
+    description: String,
+    meta: Option<BTreeMap<String, String>>,
+    scheduler_configuration: Option<Value>,
+}
+
+/// `/v1/node/pools`.
+pub(crate) async fn all(cx: &Context, method: &Method, query: &Query, sent: &Bytes) -> Answer {
+    match *method {
+        Method::GET => crud::list(cx, query, TABLES.0, TABLES.1).await,
+        Method::PUT | Method::POST => put(cx, None, sent).await,
+        _ => Err(HttpError::method()),
+    }
+}
+
+/// `/v1/node/pool/<name>…`.
+pub(crate) async fn one(
+    cx: &Context,
+    method: &Method,
+    query: &Query,
+    path: &str,
+    sent: &Bytes,
+) -> Answer {
+    let (name, what) = path.split_once('/').unwrap_or((path, ""));
+    match (what, method) {
+        ("", &Method::GET) => crud::one(cx, query, TABLES, (name, "node pool not found")).await,
+        ("", &(Method::PUT | Method::POST)) => put(cx, Some(name), sent).await,
+        ("", &Method::DELETE) => delete(cx, name).await,
+        ("nodes", &Method::GET) => nodes(cx, query, name).await,
+        ("jobs", &Method::GET) => jobs(cx, query, name).await,
+        ("" | "nodes" | "jobs", _) => Err(HttpError::method()),
+        _ => Err(HttpError::nowhere()),
+    }
+}
+
+async fn put(cx: &Context, path: Option<&str>, sent: &Bytes) -> Answer {
+    let pool: NodePool = body::decode(sent)?;
+    let name = pool.name.as_str();
+    if path.is_some_and(|path| path != name) {
+        return Err(HttpError::bad_request("Node pool name does not match request path"));
+    }
+    if matches!(name, ALL | "default") {
+        let text = format!("modifying node pool \"{name}\" is not allowed");
+        return Err(HttpError::bad_request(text));
+    }
+    let rule = ", must match regex ^[a-zA-Z0-9-_]{1,128}$";
+    if let Some(faults) = crud::faults((name, "-_", rule), &pool.description) {
+        return Err(HttpError::bad_request(format!("invalid node pool \"{name}\": {faults}")));
+    }
+    if pool.scheduler_configuration.is_some() {
+        let text = "Feature \"Node Pools Governance\" is unlicensed";
+        return Err(HttpError::of(Kind::Internal, text));
+    }
+    let row = json!({
+        "Name": name,
+        "Description": pool.description,
+        "Meta": pool.meta.filter(|meta| !meta.is_empty()),
+        "SchedulerConfiguration": null,
+    });
+    crud::put(cx, TABLES.0, name, row).await
+}
+
+async fn delete(cx: &Context, name: &str) -> Answer {
+    let state = cx.state()?;
+    let refused = |text: String| Err(HttpError::of(Kind::Internal, text));
+    if state.row(TABLES.0, name).is_none() {
+        return refused(format!("node pool {name} not found"));
+    }
+    let users = users(&state, name, &cx.facts.region());
+    if users.is_empty() && matches!(name, ALL | "default") {
+        return refused(format!("deleting node pool \"{name}\" is not allowed"));
+    }
+    crud::delete(cx, TABLES.0, name, &users).await
+}
+
+fn users(state: &State, name: &str, region: &str) -> Vec<String> {
+    let of = |what: &str| format!("node pool \"{name}\" has {what} in regions: [{region}]");
+    let mut jobs = state.jobs();
+    let jobs = jobs.find(|job| job.node_pool == name && job.status != JobStatus::Dead);
+    let nodes = state.nodes().find(|node| node.node_pool == name);
+    let jobs = jobs.map(|_| of("non-terminal jobs"));
+    nodes.map(|_| of("nodes")).into_iter().chain(jobs).collect()
+}
+
+async fn nodes(cx: &Context, query: &Query, name: &str) -> Answer {
+    query.allow(Right::Node(Level::Read))?;
+    let (resources, os) = (query.flag("resources", false)?, query.flag("os", false)?);
+    let options = view::NodeStubOptions { resources, os };
+    blocking_query::rows(cx, query, &[Topic::Table(Table::Nodes)], |state| {
+        let nodes = state.nodes().filter(|node| name == ALL || node.node_pool == name);
+        let rows = nodes.map(|node| {
+            let stub = view::NodeStub { node: Arc::clone(node), options };
+            (node.id.to_string(), view::value(&stub))
+        });
+        (state.table_index(Table::Nodes), rows.collect())
+    })
+    .await
+}
+
+async fn jobs(cx: &Context, query: &Query, name: &str) -> Answer {
+    if query.given("prefix").is_some() {
+        return Err(HttpError::bad_request("prefix argument not allowed"));
+    }
+    let with_meta = query.flag("meta", false)?;
+    let tables = [Table::Jobs, Table::JobSummaries];
+    blocking_query::rows(cx, query, &tables.map(Topic::Table), |state| {
+        let jobs = state.jobs().filter(|job| name == ALL || job.node_pool == name);
+        let jobs = jobs.filter(|job| query.wants_namespace(&job.namespace));
+        let rows = jobs.map(|job| {
+            let summary = state.job_summary(&job.key()).map(AsRef::as_ref);
+            (format!("{}.{}", job.namespace, job.id), view::job_stub(job, summary, with_meta))
+        });
+        (state.tables_index(&tables), rows.collect())
+    })
+    .await
+}

@@ -1,0 +1,100 @@
+//! ◇ `/v1/operator/…`: settings and the servers among themselves.
+
+use axum::body::Bytes;
+use axum::http::{Method, StatusCode};
+use axum::response::IntoResponse as _;
+use serde::Deserialize;
+use serde_json::json;
+use stead_server::SchedulerConfig;
+use stead_sys::error::Kind;
+
+use super::{autopilot, keyring, raft, view};
+use crate::body;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// `/v1/operator/…`.
+pub(crate) async fn route(
+    cx: &Context,
+    method: &Method,
+    path: &str,
+    query: &Query,
+    sent: &Bytes,
+) -> Answer {
+    let write = matches!(*method, Method::PUT | Method::POST);
+    match path {
+        "raft/configuration" if *method == Method::GET => {
+            response::plain(query, &cx.facts.raft_configuration())
+        }
+        "scheduler/configuration" if *method == Method::GET => scheduler_config(cx, query),
+        "scheduler/configuration" if write => set_scheduler_config(cx, query, sent).await,
+        "join-token" if write => raft::token(cx, query),
+        "raft/info" if *method == Method::GET => raft::info(cx, query),
+        "raft/peer" if *method == Method::DELETE => raft::remove(cx, query).await,
+        "raft/transfer-leadership" if write => raft::transfer(cx, query).await,
+        "raft/recover" if write => raft::recover(cx),
+        "raft/voters" if write => raft::grow(cx, query),
+        "license" if *method == Method::GET => Ok(StatusCode::NO_CONTENT.into_response()),
+        "license" | "utilization" => Err(HttpError::not_here("Nomad Enterprise only endpoint")),
+        _ if path.starts_with("keyring/") => {
+            keyring::route(cx, method, path.trim_start_matches("keyring/"), query).await
+        }
+        _ if path.starts_with("autopilot/") => {
+            let path = path.trim_start_matches("autopilot/");
+            autopilot::route(cx, method, path, query, sent).await
+        }
+        "raft/configuration"
+        | "raft/peer"
+        | "raft/info"
+        | "raft/recover"
+        | "join-token"
+        | "raft/voters"
+        | "raft/transfer-leadership"
+        | "scheduler/configuration" => Err(HttpError::method()),
+        "snapshot" => Err(HttpError::method()),
+        _ => Err(HttpError::nowhere()),
+    }
+}
+
+fn scheduler_config(cx: &Context, query: &Query) -> Answer {
+    let config = cx.server()?.scheduler_config();
+    let index = config.modify_index.max(1);
+    let mut shown = view::value(&config);
+    // Nomad: how many nodes are looked at for a placement. Here all are.
+    shown["NodeLimitForFeasibilityChecks"] = 0.into();
+    response::indexed(
+        query,
+        index,
+        &json!({
+            "SchedulerConfig": shown,
+            "Index": index,
+            "LastContact": 0,
+            "KnownLeader": true,
+            "NextToken": "",
+        }),
+    )
+}
+
+/// The one setting that Nomad refuses in words of its own.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct NamedAlgorithm {
+    scheduler_algorithm: String,
+}
+
+async fn set_scheduler_config(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
+    let NamedAlgorithm { scheduler_algorithm: name } = body::decode(sent)?;
+    if !["", "binpack", "spread"].contains(&name.as_str()) {
+        return Err(HttpError::bad_request(format!("invalid scheduler algorithm: {name}")));
+    }
+    let config: SchedulerConfig = body::decode(sent)?;
+    let cas = query.number("cas")?.and_then(|index| u64::try_from(index).ok());
+    let (updated, index) = match cx.server()?.set_scheduler_config(&config, cas).await {
+        Ok(index) => (true, index),
+        Err(error) if error.kind() == Kind::Conflict => (false, cx.state()?.index()),
+        Err(error) => return Err(HttpError::from_error(error.kind(), &error)),
+    };
+    response::indexed(query, index, &json!({ "Updated": updated, "Index": index }))
+}

@@ -1,0 +1,201 @@
+//! ◇ `/v1/operator/raft/…` and what an agent is asked about other servers: who votes, who leads, who joins and leaves.
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::header;
+use axum::response::IntoResponse as _;
+use futures::StreamExt as _;
+use serde_json::json;
+use stead_api::duration;
+use stead_model::{Nanos, Timestamp};
+use stead_server::ServerHealth;
+use stead_sys::error::{Kind, several};
+use stead_sys::{address, clock};
+
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::middleware::forward::Grown;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// What an agent needs that is to speak to others.
+const ALONE: &str = "this agent speaks to no other: it needs certificates (`tls { rpc = true }`, which makes them unless \
+                     files are named) and an address that others reach (`bind_addr`)";
+
+/// `PUT /v1/operator/raft/voters?count=`, stead's own: a line of JSON for each thing that is waited for, and the last with
+/// `Done` or `Error`.
+pub(crate) fn grow(cx: &Context, query: &Query) -> Answer {
+    let count = query.number("count")?.and_then(|count| usize::try_from(count).ok());
+    let count = count.ok_or_else(|| HttpError::bad_request("must specify count"))?;
+    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
+    let lines = others.grow(count).map(|told| {
+        let frame = match told {
+            Ok(Grown::Waits(text)) => json!({ "Waiting": text }),
+            Ok(Grown::Done(text)) => json!({ "Done": text }),
+            Err(error) => json!({ "Error": error.text }),
+        };
+        Ok::<_, std::convert::Infallible>(Bytes::from(format!("{frame}\n")))
+    });
+    let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
+    Ok((kind, Body::from_stream(lines)).into_response())
+}
+
+/// Who was heard of so recently is there.
+const ALIVE: Duration = Duration::from_secs(2);
+
+/// The longest that a token may be good for.
+const LONGEST_TOKEN: Nanos = Nanos::from_secs(7 * 24 * 3600);
+
+/// `PUT /v1/operator/join-token?role=&ttl=`, stead's own.
+pub(crate) fn token(cx: &Context, query: &Query) -> Answer {
+    let is_server = match query.text("role") {
+        "" | "server" => true,
+        "client" => false,
+        _ => return Err(HttpError::bad_request("role must be server or client")),
+    };
+    let ttl = duration::parse(query.given("ttl").unwrap_or("1h"));
+    let ttl = ttl.map_err(|error| HttpError::bad_request(format!("ttl: {error}")))?;
+    if ttl.0 <= 0 || ttl > LONGEST_TOKEN {
+        return Err(HttpError::bad_request("ttl must be more than nothing, and at most a week"));
+    }
+    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
+    let until = Timestamp(clock::unix_nanos()).plus(ttl);
+    let (token, address) =
+        others.token(is_server, until).map_err(|error| HttpError::ours(error.kind, error.text))?;
+    response::plain(
+        query,
+        &json!({ "Token": token, "Address": address, "Expires": until.rfc3339() }),
+    )
+}
+
+/// `PUT /v1/operator/raft/recover`, stead's own: of the server that is asked.
+pub(crate) fn recover(cx: &Context) -> Answer {
+    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
+    others.recover().map_err(|error| HttpError::ours(error.kind, error.text))?;
+    Ok(Body::empty().into_response())
+}
+
+/// `GET /v1/operator/raft/info`, stead's own: the log of the server that is asked.
+pub(crate) fn info(cx: &Context, query: &Query) -> Answer {
+    let server = cx.server()?;
+    let stats = server.raft().stats();
+    let info = json!({
+        "Path": server.directory().join("raft.db"),
+        "FirstIndex": stats.purged_index + 1,
+        "LastIndex": stats.last_log_index,
+        "AppliedIndex": stats.applied_index,
+        "SnapshotIndex": stats.snapshot_index,
+        "Term": stats.term,
+    });
+    response::plain(query, &info)
+}
+
+/// `DELETE /v1/operator/raft/peer?id=`.
+pub(crate) async fn remove(cx: &Context, query: &Query) -> Answer {
+    match (query.given("id"), query.given("address")) {
+        (Some(id), None) => {
+            cx.server()?.remove_server(id).await.map_err(HttpError::refused)?;
+            Ok(Body::empty().into_response())
+        }
+        (None, Some(_)) => {
+            let text =
+                "Removing a peer by address is not supported in the current raft protocol version";
+            Err(HttpError::bad_request(text))
+        }
+        _ => Err(HttpError::bad_request("Must specify the peer's ID to remove")),
+    }
+}
+
+/// `PUT /v1/operator/raft/transfer-leadership?id=|address=`.
+pub(crate) async fn transfer(cx: &Context, query: &Query) -> Answer {
+    let server = cx.server()?;
+    let id = match (query.given("id"), query.given("address")) {
+        (None, None) => return Err(HttpError::bad_request("must specify id or address")),
+        (Some(_), Some(_)) => {
+            return Err(HttpError::bad_request("must specify either id or address"));
+        }
+        (Some(id), None) => id.to_owned(),
+        (None, Some(address)) => {
+            let found = server.servers_health().into_iter().find(|one| one.address == address);
+            let text = || format!("address \"{address}\" was not found in the Raft configuration");
+            found.ok_or_else(|| HttpError::bad_request(text()))?.id
+        }
+    };
+    match server.hand_over(&id).await {
+        Ok(()) => Ok(Body::empty().into_response()),
+        Err(error) if error.kind() == Kind::NotFound => {
+            Err(HttpError::bad_request(error.to_string()))
+        }
+        Err(error) => Err(HttpError::refused(error)),
+    }
+}
+
+/// `PUT /v1/agent/join?address=`, several times. Nomad: what fails is told with success.
+pub(crate) fn join(cx: &Context, query: &Query) -> Answer {
+    let addresses = addresses(query);
+    if addresses.is_empty() {
+        return Err(HttpError::bad_request("missing address to join"));
+    }
+    let count = addresses.len();
+    let asked = match &cx.others {
+        Some(others) => others.join(addresses).map_err(|error| error.text),
+        None => Err(ALONE.to_owned()),
+    };
+    let (joined, error) = match asked {
+        Ok(()) => (count, String::new()),
+        Err(text) => (0, several(&[text])),
+    };
+    response::plain(query, &json!({ "num_joined": joined, "error": error, "warning": "" }))
+}
+
+/// `PUT /v1/agent/servers?address=`, several times: of a node whose servers have all moved.
+pub(crate) fn turn_to(cx: &Context, query: &Query) -> Answer {
+    let addresses = addresses(query);
+    if addresses.is_empty() {
+        return Err(HttpError::bad_request("missing server address"));
+    }
+    let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
+    others.turn_to(addresses).map_err(|error| HttpError::ours(error.kind, error.text))?;
+    Ok(Body::empty().into_response())
+}
+
+/// Those that a request names, each with its port.
+fn addresses(query: &Query) -> Vec<String> {
+    query.all("address").filter(|address| !address.is_empty()).map(address::of_server).collect()
+}
+
+/// `PUT /v1/agent/force-leave?node=`. Nomad: one that nobody knows has left.
+pub(crate) async fn leave(cx: &Context, query: &Query) -> Answer {
+    let missing = || HttpError::bad_request("missing node to force leave");
+    let name = query.given("node").ok_or_else(missing)?;
+    let server = cx.server()?;
+    let region = format!(".{}", cx.facts.region());
+    let name = name.strip_suffix(&region).unwrap_or(name);
+    let known = server.servers_health().into_iter().filter(|one| one.name == name);
+    let is_alive = |one: &ServerHealth| one.silence.is_some_and(|silence| silence < ALIVE);
+    let (alive, gone): (Vec<_>, Vec<_>) = known.partition(is_alive);
+    if !alive.is_empty() && server.raft().members().len() == 1 {
+        let text = format!("server `{name}` is the only one: nobody would go on without it");
+        return Err(HttpError::ours(Kind::Conflict, text));
+    }
+    if alive.iter().any(|one| one.is_voter) && gone.is_empty() {
+        let text = format!(
+            "server `{name}` is alive and votes: stop it first, or end with one that votes by `stead operator shrink -to 1`"
+        );
+        return Err(HttpError::ours(Kind::Conflict, text));
+    }
+    if let Some(one) = alive.first().filter(|_| gone.is_empty()) {
+        let text = format!(
+            "server `{name}` is alive, and would be left out for good: stop it first, or take it out with `stead operator raft remove-peer \
+             -peer-id {}`",
+            one.id
+        );
+        return Err(HttpError::ours(Kind::Conflict, text));
+    }
+    // One that lost its disk is another since, and may have the name of the one that is gone.
+    for one in gone {
+        server.remove_server(&one.id).await.map_err(HttpError::refused)?;
+    }
+    Ok(Body::empty().into_response())
+}

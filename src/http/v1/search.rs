@@ -1,0 +1,174 @@
+//! ◇ `PUT /v1/search`: what begins with a prefix.
+
+use axum::body::Bytes;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use stead_model::acl::rules::VariableCapability;
+use stead_model::acl::{Capability, Level, Right};
+use stead_state::command::RowTable;
+use stead_state::{State, Table};
+use stead_sys::error::Kind;
+
+use super::crud::seen_with;
+use crate::body;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::Query;
+use crate::response::{self, Answer};
+
+/// `PUT /v1/search`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct SearchRequest {
+    /// The beginning of an id.
+    prefix: String,
+    /// Of what.
+    context: String,
+}
+
+/// So many of each context, no more.
+const LIMIT: usize = 20;
+
+/// What is searched, in the order in which Nomad names them.
+const CONTEXTS: [&str; 12] = [
+    "allocs",
+    "jobs",
+    "nodes",
+    "node_pools",
+    "evals",
+    "deployment",
+    "plugins",
+    "volumes",
+    "scaling_policy",
+    "vars",
+    "namespaces",
+    "host_volumes",
+];
+
+/// These are found by the beginning of a UUID.
+const BY_ID: [&str; 4] = ["allocs", "nodes", "evals", "deployment"];
+
+/// `PUT /v1/search`.
+pub(crate) fn prefix(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
+    let request: SearchRequest = body::decode(sent)?;
+    let prefix = request.prefix.as_str();
+    let contexts: Vec<&str> = match request.context.as_str() {
+        // Nomad: what cannot be an id is not looked for among those.
+        "all" => {
+            let is_id = prefix.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+            let found = CONTEXTS.into_iter().filter(|one| is_id || !BY_ID.contains(one));
+            found.filter(|one| allow(query, one).is_ok()).collect()
+        }
+        one if CONTEXTS.contains(&one) => {
+            allow(query, one)?;
+            vec![one]
+        }
+        other => {
+            let known = CONTEXTS.join(" ");
+            let text = format!(
+                "context must be one of [{known}] or 'all' for all contexts; got \"{other}\""
+            );
+            return Err(HttpError::of(Kind::Internal, text));
+        }
+    };
+    let state = cx.state()?;
+    let (mut matches, mut truncations, mut index) = (Map::new(), Map::new(), 0);
+    for context in contexts {
+        let mut found = find(&state, query, context, prefix);
+        let cut = found.len() > LIMIT;
+        found.truncate(LIMIT);
+        index = index.max(table(context).map_or(0, |table| state.table_index(table)));
+        let list = if found.is_empty() { Value::Null } else { found.into() };
+        matches.insert(context.to_owned(), list);
+        truncations.insert(context.to_owned(), cut.into());
+    }
+    response::indexed(
+        query,
+        index,
+        &json!({
+            "Matches": matches,
+            "Truncations": truncations,
+            "Index": index,
+            "KnownLeader": true,
+            "LastContact": 0,
+            "NextToken": "",
+        }),
+    )
+}
+
+/// Refuses who may not look for such things at all; of what is found, only what may be seen is told.
+fn allow(query: &Query, context: &str) -> Result<(), HttpError> {
+    const READ: &[Capability] = &[Capability::ReadJob];
+    query.allow(match context {
+        "nodes" => Right::Node(Level::Read),
+        "plugins" => Right::Plugin(Level::List),
+        // These are looked at one by one.
+        "node_pools" | "namespaces" | "vars" => return Ok(()),
+        _ if query.namespace() == "*" => Right::Somewhere(READ),
+        _ => Right::In(query.namespace(), READ),
+    })
+}
+
+fn table(context: &str) -> Option<Table> {
+    Some(match context {
+        "allocs" => Table::Allocs,
+        "deployment" => Table::Deployments,
+        "evals" => Table::Evals,
+        "namespaces" => Table::Namespaces,
+        "node_pools" => Table::NodePools,
+        "nodes" => Table::Nodes,
+        "jobs" => Table::Jobs,
+        "vars" => Table::Variables,
+        _ => return None,
+    })
+}
+
+fn find(state: &State, query: &Query, context: &str, prefix: &str) -> Vec<String> {
+    let here = |namespace: &str| query.wants_namespace(namespace);
+    let rows = |table| {
+        let keys = state.rows(table).map(|(key, _)| key.to_string());
+        let found = keys.filter(|key| key.starts_with(prefix));
+        found.filter(|key| query.allows(seen_with(table, key))).take(LIMIT + 1).collect::<Vec<_>>()
+    };
+    match context {
+        "allocs" => state
+            .allocs_by_prefix(prefix)
+            .filter(|a| here(&a.namespace))
+            .map(|a| a.id.to_string())
+            .take(LIMIT + 1)
+            .collect(),
+        "deployment" => state
+            .deployments_by_prefix(prefix)
+            .filter(|d| here(&d.namespace))
+            .map(|d| d.id.to_string())
+            .take(LIMIT + 1)
+            .collect(),
+        "evals" => state
+            .evals_by_prefix(prefix)
+            .filter(|e| here(&e.namespace))
+            .map(|e| e.id.to_string())
+            .take(LIMIT + 1)
+            .collect(),
+        "nodes" => {
+            let found = state.nodes_by_prefix(prefix);
+            found.map(|node| node.id.to_string()).take(LIMIT + 1).collect()
+        }
+        "jobs" => state
+            .jobs()
+            .filter(|job| here(&job.namespace) && job.id.starts_with(prefix))
+            .map(|job| job.id.clone())
+            .take(LIMIT + 1)
+            .collect(),
+        "vars" => state
+            .variables()
+            .map(|variable| &variable.metadata.key)
+            .filter(|key| query.names(&key.namespace) && key.path.starts_with(prefix))
+            .filter(|key| query.allows(Right::Variable(key, VariableCapability::List)))
+            .map(|key| key.path.to_string())
+            .take(LIMIT + 1)
+            .collect(),
+        "namespaces" => rows(RowTable::Namespaces),
+        "node_pools" => rows(RowTable::NodePools),
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,166 @@
+//! ◇ `/v1/services` and `/v1/service/:name`: the catalogue of services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::http::Method;
+use serde_json::{Value, json};
+use stead_model::{Allocation, ServiceKey, ServiceRegistration};
+use stead_state::{State, Table, Topic};
+
+use super::view;
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::query::{Query, unescape};
+use crate::response::{self, Answer};
+use crate::{blocking_query, list};
+
+/// `GET /v1/services`: names and tags, by namespace.
+pub(crate) async fn names(cx: &Context, query: &Query) -> Answer {
+    query.check()?;
+    let (after, wait) = query.wait()?;
+    let find = |state: &State| {
+        let mut tags: BTreeMap<&ServiceKey, BTreeSet<String>> = BTreeMap::new();
+        for (key, alloc) in
+            state.services().filter(|(key, _)| query.wants_namespace(&key.namespace))
+        {
+            let own = alloc.service_registrations().filter(|s| *s.service_name == *key.name);
+            tags.entry(key).or_default().extend(own.flat_map(|service| service.tags));
+        }
+        let row = |(key, tags): (&ServiceKey, BTreeSet<String>)| {
+            let stub = json!({ "ServiceName": key.name, "Tags": tags });
+            (format!("{}.{}", key.namespace, key.name), (key.namespace.to_string(), stub))
+        };
+        (state.table_index(Table::Services), tags.into_iter().map(row).collect::<Vec<_>>())
+    };
+    let topics = [Topic::Table(Table::Services)];
+    let (_, index, rows) = cx.watch()?.block(&topics, after, wait, find).await;
+    let page = list::page(query, rows, |(_, stub)| stub.clone())?;
+    let mut by_namespace: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for (namespace, stub) in page.rows {
+        by_namespace.entry(namespace).or_default().push(stub);
+    }
+    let shown: Vec<Value> = by_namespace
+        .into_iter()
+        .map(|(namespace, services)| json!({ "Namespace": namespace, "Services": services }))
+        .collect();
+    response::with_next_token(response::indexed(query, index.max(1), &shown), page.next.as_deref())
+}
+
+/// `/v1/service/<name>` and `/v1/service/<name>/<id>`.
+pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Query) -> Answer {
+    let (name, id) = match path.split_once('/') {
+        Some((name, id)) => (unescape(name), Some(unescape(id))),
+        None => (unescape(path), None),
+    };
+    match (id, method) {
+        (None, &Method::GET) => one(cx, query, &name).await,
+        (Some(id), &Method::DELETE) => {
+            let key = ServiceKey::new(query.namespace(), name);
+            let deleted = cx.server()?.delete_service(&key, &id).await;
+            Ok(response::done(deleted.map_err(HttpError::refused)?))
+        }
+        _ => Err(HttpError::method()),
+    }
+}
+
+/// The instances of a service.
+async fn one(cx: &Context, query: &Query, name: &str) -> Answer {
+    query.check()?;
+    let choice = query.given("choose").map(Choice::parse).transpose()?;
+    let (after, wait) = query.wait()?;
+    let key = ServiceKey::new(query.namespace(), name);
+    let find = |state: &State| {
+        let found: Vec<_> = if query.namespace() == "*" {
+            let named = state.services().filter(|(key, _)| *key.name == *name);
+            named.filter(|(key, _)| query.sees(&key.namespace)).map(|(_, alloc)| alloc).collect()
+        } else {
+            state.allocs_by_service(&key).collect()
+        };
+        let found = found.into_iter().flat_map(|alloc| alloc.service_registrations());
+        (state.table_index(Table::Services), rows(found.filter(|s| s.service_name == name)))
+    };
+    let topic = match query.namespace() {
+        "*" => Topic::Table(Table::Services),
+        _ => Topic::Service(key.clone()),
+    };
+    let (_, index, rows) = cx.watch()?.block(&[topic], after, wait, find).await;
+    let page = list::page(query, rows, view::value)?;
+    let shown = match choice {
+        Some(choice) => choice.among(page.rows),
+        None => page.rows,
+    };
+    response::with_next_token(response::indexed(query, index.max(1), &shown), page.next.as_deref())
+}
+
+/// In ascending order, each with its key.
+fn rows(found: impl Iterator<Item = ServiceRegistration>) -> Vec<(String, ServiceRegistration)> {
+    let mut rows: Vec<_> =
+        found.map(|service| (format!("{}.{}", service.namespace, service.id), service)).collect();
+    rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+    rows
+}
+
+/// What some allocations offer: those of a job, or one.
+pub(crate) async fn of_allocs(
+    cx: &Context,
+    query: &Query,
+    topic: Topic,
+    allocs: impl Fn(&State) -> Vec<std::sync::Arc<Allocation>>,
+) -> Answer {
+    let find = |state: &State| {
+        let allocs = allocs(state);
+        let found = allocs.iter().flat_map(|alloc| alloc.service_registrations());
+        (state.table_index(Table::Services), rows(found))
+    };
+    let shown = |_: &State, service| service;
+    blocking_query::nouns(cx, query, &[topic], find, (view::value, shown)).await
+}
+
+/// `<number>|<key>`: so many instances, the same ones for a key as long as they are there.
+struct Choice {
+    count: usize,
+    key: String,
+}
+
+impl Choice {
+    fn parse(text: &str) -> Result<Self, HttpError> {
+        let parts = text.split_once('|').filter(|(_, key)| !key.is_empty());
+        let choice = parts.and_then(|(count, key)| {
+            Some(Self { count: count.parse().ok()?, key: key.to_owned() })
+        });
+        choice.ok_or_else(|| {
+            HttpError::bad_request(
+                "failed to choose services: Parameter for choose must be in form '<number>|<key>'",
+            )
+        })
+    }
+
+    fn among(&self, mut services: Vec<ServiceRegistration>) -> Vec<ServiceRegistration> {
+        services.sort_by_cached_key(|service| service.priority(self.key.as_bytes()));
+        services.truncate(self.count);
+        services
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_keeps_its_choice_when_others_go() {
+        let service = |n: u16| ServiceRegistration {
+            id: n.to_string(),
+            port: n,
+            ..ServiceRegistration::default()
+        };
+        let all: Vec<_> = (0..9).map(service).collect();
+        for key in ["a", "b", "c", "d"] {
+            let choice = Choice::parse(&format!("2|{key}")).unwrap_or_else(|_| panic!("{key}"));
+            let chosen = choice.among(all.clone());
+            assert_eq!(chosen.len(), 2);
+            let fewer = all.iter().filter(|s| s.port % 2 == 0 || chosen.contains(s));
+            assert_eq!(choice.among(fewer.cloned().collect()), chosen);
+        }
+        assert!(Choice::parse("x").is_err() && Choice::parse("2|").is_err());
+    }
+}

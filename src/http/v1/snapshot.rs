@@ -1,0 +1,193 @@
+//! ◇ `/v1/operator/snapshot`: the state as a file, and back.
+//!
+//! Either way the file is kept for a moment beside the server's data, under no name: Nomad's clients want its digest before
+//! its first byte, and a snapshot is looked through to its end before anything is touched.
+
+use std::fs::File;
+use std::io::{self, Seek as _, Write};
+
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, Request, header};
+use axum::response::IntoResponse as _;
+use base64::Engine as _;
+use futures::TryStreamExt as _;
+use sha2::{Digest as _, Sha256};
+use stead_api::snapshot::{self, Snapshot, SnapshotError};
+use stead_model::acl::Right;
+use stead_model::{Manifest, StoredRow, Timestamp};
+use stead_server::{Server, ServerError};
+use stead_state::Table;
+use stead_sys::error::{self, Kind};
+use stead_sys::{clock, fs};
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::mpsc;
+use tokio_util::io::ReaderStream;
+
+use crate::context::Context;
+use crate::error::HttpError;
+use crate::middleware::min_rate::{self, Paced};
+use crate::query::Query;
+use crate::response::Answer;
+
+/// What its keys are sealed under, or opened with: a passphrase, or the key itself.
+const PASSPHRASE: &str = "x-stead-passphrase";
+/// About so many bytes of rows become one entry of the log.
+const PART: usize = 256 * 1024;
+
+fn passphrase(headers: &HeaderMap) -> Option<String> {
+    let text = headers.get(PASSPHRASE)?.as_bytes();
+    Some(String::from_utf8_lossy(text).into_owned()).filter(|text| !text.is_empty())
+}
+
+fn failed(error: &io::Error) -> HttpError {
+    HttpError::of(Kind::Internal, format!("snapshot: {error}"))
+}
+
+/// Runs what waits for the disk or counts for long.
+async fn apart<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, HttpError> + Send + 'static,
+) -> Result<T, HttpError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|error| Err(HttpError::of(Kind::Internal, error.to_string())))
+}
+
+/// Hashes what is written.
+struct Hashed<W>(W, Sha256);
+
+impl<W: Write> Write for Hashed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.0.write(bytes)?;
+        self.1.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// `GET /v1/operator/snapshot`.
+pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Answer {
+    let (server, passphrase) = (cx.server()?.clone(), passphrase(headers));
+    // Whoever chooses the passphrase has the key, and with it every variable and the management token.
+    if passphrase.is_some() {
+        query.allow(Right::Management)?;
+    }
+    let (file, digest) =
+        apart(move || written(&server, passphrase.as_deref()).map_err(|error| failed(&error)))
+            .await?;
+    let digest = base64::engine::general_purpose::STANDARD.encode(digest);
+    let headers = [
+        (header::CONTENT_TYPE, "application/x-gzip".to_owned()),
+        (header::HeaderName::from_static("digest"), format!("sha-256={digest}")),
+    ];
+    let body = ReaderStream::with_capacity(tokio::fs::File::from_std(file), 1 << 16);
+    Ok((headers, Body::from_stream(body)).into_response())
+}
+
+/// The state as a file that is read from its beginning, and its hash.
+fn written(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u8>)> {
+    let state = server.state();
+    let manifest = Manifest {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        created: Timestamp(clock::unix_nanos()),
+        cluster_id: state.cluster_id().unwrap_or_default().to_owned(),
+        index: state.index(),
+        term: server.raft().stats().term,
+        keyring: server.keyring().sealed(passphrase),
+        ..Manifest::default()
+    };
+    // Each sealing gives another text, and the rows are gone through twice.
+    let hidden = server.hidden_rows(&state).map_err(io::Error::other)?;
+    let apart = [Table::Restoration, Table::AclTokens, Table::Nodes].map(Table::name);
+    let others = || state.stored_rows().filter(|row| !apart.contains(&row.0.as_str()));
+    let rows = || hidden.iter().cloned().chain(others());
+    let file = fs::unnamed(server.directory())?;
+    let mut out = Hashed(io::BufWriter::new(file), Sha256::new());
+    snapshot::write(&mut out, manifest, rows)?;
+    let Hashed(file, hash) = out;
+    let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
+    file.rewind()?;
+    Ok((file, hash.finalize().to_vec()))
+}
+
+/// `PUT /v1/operator/snapshot`.
+pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> Answer {
+    let server = cx.server()?.clone();
+    let told = passphrase(request.headers());
+    let file = received(&server, request.into_body()).await.map_err(|error| failed(&error))?;
+    let looking = server.clone();
+    let (file, restorable) = apart(move || {
+        let restorable = looked_through(&looking, &file, told.as_deref());
+        restorable.map(|restorable| (file, restorable)).map_err(|error| {
+            let text = format!("failed to restore from snapshot: {}", error::chain(&error));
+            HttpError::of(error.kind(), text)
+        })
+    })
+    .await?;
+    let (parts, rows) = mpsc::channel(1);
+    let reading = tokio::task::spawn_blocking(move || pass_on(&file, &parts));
+    let restored = server.restore(restorable, rows).await;
+    // It ends when nobody takes its rows any more.
+    drop(reading.await);
+    restored.map_err(HttpError::refused)?;
+    Ok(Body::empty().into_response())
+}
+
+async fn received(server: &Server, body: Body) -> io::Result<File> {
+    let body = body.into_data_stream().map_err(io::Error::other);
+    let mut body = Paced::new(body, min_rate::UPLOAD);
+    let mut file = tokio::fs::File::from_std(fs::unnamed(server.directory())?);
+    while let Some(piece) = body.next().await {
+        let piece: Bytes = piece?;
+        file.write_all(&piece).await?;
+    }
+    file.flush().await?;
+    Ok(file.into_std().await)
+}
+
+fn open(mut file: &File) -> Result<Snapshot<&File>, ServerError> {
+    file.rewind().map_err(|error| unusable(&SnapshotError::Damaged(error.to_string())))?;
+    Snapshot::open(file).map_err(|error| unusable(&error))
+}
+
+fn unusable(error: &SnapshotError) -> ServerError {
+    ServerError::Invalid(error.to_string())
+}
+
+fn looked_through(
+    server: &Server,
+    file: &File,
+    told: Option<&str>,
+) -> Result<stead_server::Restorable, ServerError> {
+    let mut snapshot = open(file)?;
+    let manifest = snapshot.manifest.clone();
+    let rows = snapshot.by_ref().map(|row| row.map_err(|error| unusable(&error)));
+    server.look_through(&manifest, told, rows)
+}
+
+/// Gives the rows of a snapshot in parts, for as long as somebody takes them.
+fn pass_on(file: &File, parts: &mpsc::Sender<Result<Vec<StoredRow>, ServerError>>) {
+    let snapshot = match open(file) {
+        Ok(snapshot) => snapshot,
+        Err(error) => return parts.blocking_send(Err(error)).unwrap_or_default(),
+    };
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    for row in snapshot {
+        let row = match row {
+            Ok(row) => row,
+            Err(error) => return parts.blocking_send(Err(unusable(&error))).unwrap_or_default(),
+        };
+        bytes += row.2.get().len();
+        rows.push(row);
+        if bytes > PART {
+            if parts.blocking_send(Ok(std::mem::take(&mut rows))).is_err() {
+                return;
+            }
+            bytes = 0;
+        }
+    }
+    if !rows.is_empty() {
+        parts.blocking_send(Ok(rows)).unwrap_or_default();
+    }
+}

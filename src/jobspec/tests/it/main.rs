@@ -1,0 +1,14 @@
+//! The jobspec room against what Nomad answered, and against hostile input.
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests panic on unexpected results and print their reports"
+)]
+
+mod accepted;
+mod functions;
+mod hostile;
+mod language;
+mod layout;
+mod refused;
+mod support;

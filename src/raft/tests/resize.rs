@@ -1,0 +1,380 @@
+//! Growing and shrinking while messages are late or get lost and servers die: the real servers, in a time that only runs when
+//! nobody has anything to do.
+//!
+//! What becomes of each message and who dies when follows from a seed. The time after which a server wants to lead is openraft's
+//! own, so a seed gives the same troubles again, but not always the same course.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde_json::json;
+use stead_state::{Intent, RowTable};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::handle::{start, without_disk};
+use crate::log::LogStore;
+use crate::resize::{Seat, Step, next};
+use crate::{
+    Bootstrap, Leadership, Member, MemberChange, RaftConfig, RaftHandle, Retention, Role, RpcKind,
+    Storage, Timing, Transport, TransportError,
+};
+
+/// How many seeds are tried unless `STEAD_TEST_SEEDS` says another number.
+const SEEDS: u64 = 40;
+/// How long anything may take once there is no trouble any more.
+const LONG: Duration = Duration::from_mins(2);
+
+/// Numbers that follow from a seed (`SplitMix64`).
+#[derive(Debug)]
+struct Dice(u64);
+
+impl Dice {
+    fn number(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+
+    fn below(&mut self, bound: u32) -> u32 {
+        u32::try_from(self.number() % u64::from(bound)).unwrap()
+    }
+}
+
+/// What is between the servers.
+#[derive(Debug)]
+struct Sea {
+    there: BTreeMap<u64, RaftHandle>,
+    dice: Dice,
+    /// Of a hundred messages, so many get lost.
+    lost: u32,
+    /// After so many messages, one of the two that speak dies.
+    fuse: Option<u32>,
+    /// How many died in the middle of a change of the voters, for whoever wants to know what the seeds reach.
+    half_way: u32,
+}
+
+/// What becomes of a message and of its answer: how long each is on its way, or that it gets lost.
+type Fate = [Option<Duration>; 2];
+
+impl Sea {
+    fn fate(&mut self, between: [u64; 2]) -> Fate {
+        self.fuse = match self.fuse {
+            Some(0) => {
+                let dies = between[usize::from(self.dice.below(2) == 0)];
+                let dead = self.there.remove(&dies);
+                self.half_way += u32::from(dead.is_some_and(|server| server.is_changing()));
+                None
+            }
+            left => left.map(|left| left - 1),
+        };
+        [(); 2].map(|()| {
+            let is_lost = self.dice.below(100) < self.lost;
+            let late = if self.lost == 0 { 2 } else { 60 };
+            let on_its_way = Duration::from_millis(u64::from(self.dice.below(late)));
+            (!is_lost).then_some(on_its_way)
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Link {
+    sea: Arc<Mutex<Sea>>,
+    own: u64,
+}
+
+fn lock(sea: &Mutex<Sea>) -> MutexGuard<'_, Sea> {
+    sea.lock().unwrap()
+}
+
+impl Transport for Link {
+    fn call(
+        &self,
+        target: u64,
+        address: &str,
+        kind: RpcKind,
+        body: Bytes,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let (sea, own, address) = (Arc::clone(&self.sea), self.own, address.to_owned());
+        Box::pin(async move {
+            let [there, back] = lock(&sea).fate([own, target]);
+            let answered = timeout(limit, async {
+                let arrived = async |late: Option<Duration>| match late {
+                    Some(late) => sleep(late).await,
+                    None => std::future::pending().await,
+                };
+                arrived(there).await;
+                let known = {
+                    let sea = lock(&sea);
+                    sea.there.get(&target).filter(|_| sea.there.contains_key(&own)).cloned()
+                };
+                let answer = known?.handle_rpc(kind, &body).await;
+                arrived(back).await;
+                Some(answer)
+            });
+            let why = match answered.await {
+                Ok(Some(Ok(answer))) => return Ok(answer),
+                Ok(Some(Err(error))) => error.to_string(),
+                Ok(None) => "nobody is there".to_owned(),
+                Err(_) => "no answer".to_owned(),
+            };
+            Err(TransportError::Unreachable { target, address, reason: why })
+        })
+    }
+}
+
+struct Server {
+    log: LogStore,
+    runs: Option<RaftHandle>,
+}
+
+struct World {
+    sea: Arc<Mutex<Sea>>,
+    servers: BTreeMap<u64, Server>,
+    dice: Dice,
+    /// What was acknowledged.
+    written: BTreeSet<String>,
+    asked: u32,
+    to: usize,
+}
+
+fn member(id: u64) -> Member {
+    Member { name: format!("s{id}"), address: format!("s{id}.test:4647"), ..Member::default() }
+}
+
+impl World {
+    /// Four servers; the first is a cluster of its own.
+    async fn new(seed: u64) -> Self {
+        let mut dice = Dice(seed);
+        let (lost, own) = (dice.below(25), Dice(dice.number()));
+        let sea = Sea { there: BTreeMap::new(), dice: own, lost, fuse: None, half_way: 0 };
+        let server = |id| (id, Server { log: LogStore::held(id), runs: None });
+        let servers = (1..=4).map(server).collect();
+        let (sea, written) = (Arc::new(Mutex::new(sea)), BTreeSet::new());
+        let mut world = Self { sea, servers, dice, written, asked: 0, to: 3 };
+        for id in 1..=4 {
+            world.start(id).await;
+        }
+        world
+    }
+
+    async fn start(&mut self, id: u64) {
+        let server = self.servers.get_mut(&id).unwrap();
+        if server.runs.is_some() {
+            return;
+        }
+        let config = RaftConfig {
+            storage: Storage::Memory,
+            member: member(id),
+            bootstrap: if id == 1 { Bootstrap::Alone } else { Bootstrap::Wait },
+            timing: Timing {
+                heartbeat_ms: 50,
+                election_min_ms: 200,
+                election_max_ms: 400,
+                propose_ms: 1000,
+            },
+            retention: Retention { snapshot_every: 1_000_000, kept_entries: 1_000_000 },
+            transport: Arc::new(Link { sea: Arc::clone(&self.sea), own: id }),
+        };
+        let runs = start(config, without_disk(server.log.clone())).await.unwrap();
+        lock(&self.sea).there.insert(id, runs.clone());
+        server.runs = Some(runs);
+    }
+
+    /// Its log stays as it is; all else of it is gone.
+    async fn kill(&mut self, id: u64) {
+        lock(&self.sea).there.remove(&id);
+        if let Some(runs) = self.servers.get_mut(&id).unwrap().runs.take() {
+            runs.shutdown().await;
+        }
+    }
+
+    fn any(&mut self) -> u64 {
+        u64::from(self.dice.below(4)) + 1
+    }
+
+    /// Who leads, for all that is known; of two, the newer one.
+    fn leader(&self) -> Option<RaftHandle> {
+        let sea = lock(&self.sea);
+        let term = |server: &RaftHandle| server.leadership().borrow().term();
+        let leading = sea.there.values().filter(|server| term(server).is_some());
+        leading.max_by_key(|server| term(server)).cloned()
+    }
+
+    async fn write(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        self.asked += 1;
+        let key = format!("k{}", self.asked);
+        let (table, row) = (RowTable::SchedulerConfig, json!({}));
+        let intent = Intent::PutRow { table, key: key.clone(), row, check_index: None };
+        if leader.propose(intent).await.is_ok() {
+            self.written.insert(key);
+        }
+    }
+
+    async fn trouble(&mut self) {
+        match self.dice.below(12) {
+            0..=2 => self.write().await,
+            3 | 4 => lock(&self.sea).fuse = Some(self.dice.below(30)),
+            5 => {
+                let id = self.any();
+                self.kill(id).await;
+            }
+            6 | 7 => {
+                let id = self.any();
+                self.start(id).await;
+            }
+            8 => self.to = 4 - self.to,
+            _ => {
+                if let Some(leader) = self.leader() {
+                    let (sea, to) = (Arc::clone(&self.sea), self.to);
+                    #[expect(
+                        clippy::disallowed_methods,
+                        reason = "whoever gave the command may go"
+                    )]
+                    let given = tokio::spawn(async move { command(&leader, &sea, to).await });
+                    drop(given);
+                }
+            }
+        }
+        sleep(Duration::from_millis(u64::from(self.dice.below(500)))).await;
+        let dead: Vec<u64> = {
+            let sea = lock(&self.sea);
+            self.servers.keys().filter(|id| !sea.there.contains_key(id)).copied().collect()
+        };
+        for id in dead {
+            self.kill(id).await;
+        }
+        self.look();
+    }
+
+    /// One or three vote, wherever it rests.
+    fn look(&self) {
+        for server in lock(&self.sea).there.values().filter(|server| !server.is_changing()) {
+            let members = server.members();
+            let voters = members.iter().filter(|member| member.role == Role::Voter).count();
+            assert!(voters <= 1 || voters == 3, "{members:?}");
+        }
+    }
+
+    /// Everybody is there again and hears everything: the command gets to its end, and nothing is missing.
+    async fn recovers(&mut self) {
+        {
+            let mut sea = lock(&self.sea);
+            (sea.lost, sea.fuse) = (0, None);
+        }
+        for id in 1..=4 {
+            self.start(id).await;
+        }
+        let begun = Instant::now();
+        loop {
+            assert!(begun.elapsed() < LONG, "it does not get to {}", self.to);
+            if let Some(leader) = self.leader()
+                && command(&leader, &self.sea, self.to).await
+            {
+                break;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+        self.look();
+        let leader = self.leader().unwrap();
+        let known: BTreeSet<u64> = leader.members().iter().map(|member| member.id).collect();
+        for (id, server) in &self.servers {
+            let server = server.runs.as_ref().filter(|_| known.contains(id));
+            let Some(server) = server else { continue };
+            let mut states = server.watch().follow();
+            let has_all = states.wait_for(|state| {
+                self.written.iter().all(|key| state.row(RowTable::SchedulerConfig, key).is_some())
+            });
+            let found = timeout(LONG, has_all).await.is_ok();
+            assert!(found, "s{id} lacks what was acknowledged: {:?}", self.written);
+        }
+    }
+}
+
+/// What `operator grow` does at the leader. Whether it got to its end.
+async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
+    for _ in 0..50 {
+        if !matches!(*leader.leadership().borrow(), Leadership::Leader { .. }) {
+            return false;
+        }
+        let (members, progress) = (leader.members(), leader.progress());
+        let unknown = (1..=4).find(|id| members.iter().all(|member| member.id != *id));
+        if let Some(id) = unknown {
+            // As when it joins.
+            if leader.change_members(MemberChange::TakeIn(id, member(id))).await.is_err() {
+                return false;
+            }
+            continue;
+        }
+        let last = leader.stats().last_log_index;
+        let seat = |status: &crate::MemberStatus| {
+            let index = progress.get(&status.id).and_then(|progress| progress.index);
+            let is_there = lock(sea).there.contains_key(&status.id);
+            Seat {
+                id: status.id,
+                name: status.member.name.clone(),
+                is_voter: status.role == Role::Voter,
+                is_leader: status.is_leader,
+                behind: index.map(|index| last.saturating_sub(index)),
+                rows: None,
+                fault: (!is_there).then(|| "not reached".to_owned()),
+            }
+        };
+        let seats: Vec<Seat> = members.iter().map(seat).collect();
+        match next(&seats, leader.is_changing(), to) {
+            Step::Change(voters) => {
+                if leader.change_members(MemberChange::Voters(voters)).await.is_err() {
+                    return false;
+                }
+            }
+            Step::Done => return true,
+            Step::Wait(_) => sleep(Duration::from_millis(100)).await,
+            Step::Refuse(why) => panic!("{why}"),
+        }
+    }
+    false
+}
+
+/// How many writes were acknowledged, and how many servers died half way.
+async fn live(seed: u64) -> (usize, u32) {
+    let mut world = World::new(seed).await;
+    for _ in 0..20 {
+        world.trouble().await;
+    }
+    world.recovers().await;
+    for id in 1..=4 {
+        world.kill(id).await;
+    }
+    let half_way = lock(&world.sea).half_way;
+    (world.written.len(), half_way)
+}
+
+#[test]
+fn one_or_three_vote_whatever_gets_lost_and_whoever_dies() {
+    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let first = number("STEAD_TEST_SEED").unwrap_or(0);
+    let seeds = number("STEAD_TEST_SEEDS").unwrap_or(SEEDS);
+    let (mut written, mut half_way) = (0, 0);
+    for seed in first..first + seeds {
+        let tried = std::panic::catch_unwind(|| {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .start_paused(true)
+                .build()
+                .unwrap();
+            runtime.block_on(live(seed))
+        });
+        let Ok(lived) = tried else { panic!("STEAD_TEST_SEED={seed} STEAD_TEST_SEEDS=1") };
+        written += lived.0;
+        half_way += lived.1;
+    }
+    println!(
+        "{seeds} seeds: {written} writes acknowledged, {half_way} servers died in the middle of a change"
+    );
+    assert!(half_way > 0, "nobody died where it matters");
+}

@@ -1,0 +1,160 @@
+//! ◆ Whether a changed group can be changed where its allocations are, or must be replaced.
+//!
+//! ```text
+//! destructive                                       in place
+//! tasks added, removed, renamed                     services without connect, their checks
+//! driver, user, config, env, artifacts, templates   kill_timeout, kill_signal, leader, lifecycle
+//! vault, secrets, identities, csi_plugin            shutdown_delay, actions, dispatch payload
+//! volume_mounts, merged meta, logs.disabled         restart (but render_templates), reschedule, migrate,
+//! cpu, cores, memory, memory_max, devices, numa     update, disconnect, count, scaling
+//! ephemeral_disk, networks, volumes, consul         constraints, affinities, spreads (the node is asked again)
+//! ```
+//!
+//! Nomad replaces allocations for any change of a template. Here a new text is rendered where the task is, if the task goes
+//! on when its file changes. One that would be restarted is replaced: so its instances are not all away at once.
+
+use std::collections::BTreeMap;
+
+use stead_model::network::NetworkResource;
+use stead_model::task::Template;
+use stead_model::{Job, Resources, Service, Task, TaskGroup};
+
+/// Whether group `name` differs between two versions so that its allocations must be replaced.
+pub fn must_replace(old: &Job, new: &Job, name: &str) -> bool {
+    let (Some(a), Some(b)) = (old.group(name), new.group(name)) else { return true };
+    if std::ptr::eq(a, b) {
+        return false;
+    }
+    a.tasks.len() != b.tasks.len()
+        || a.ephemeral_disk != b.ephemeral_disk
+        || a.volumes != b.volumes
+        || a.consul != b.consul
+        || networks_differ(&a.networks, &b.networks)
+        || connect_differs(&a.services, &b.services)
+        || b.tasks.iter().any(|task| match a.task(&task.name) {
+            None => true,
+            Some(before) => {
+                task_differs(before, task) || meta(old, a, before) != meta(new, b, task)
+            }
+        })
+}
+
+fn task_differs(a: &Task, b: &Task) -> bool {
+    a.driver != b.driver
+        || a.user != b.user
+        || a.config != b.config
+        || a.env != b.env
+        || a.artifacts != b.artifacts
+        || templates_differ(a, b)
+        || a.vault != b.vault
+        || a.consul != b.consul
+        || a.secrets != b.secrets
+        || a.csi_plugin_config != b.csi_plugin_config
+        || a.volume_mounts != b.volume_mounts
+        || a.identity != b.identity
+        || a.identities != b.identities
+        || a.log_config.disabled != b.log_config.disabled
+        || a.restart_policy.render_templates != b.restart_policy.render_templates
+        || resources_differ(&a.resources, &b.resources)
+        || connect_differs(&a.services, &b.services)
+}
+
+/// Whether a task of the group has other templates.
+pub fn are_rewritten(old: &Job, new: &Job, group: &str) -> bool {
+    let groups = old.group(group).zip(new.group(group));
+    groups.is_some_and(|(old, new)| !old.has_templates_of(new))
+}
+
+/// A new text is written for a task that runs and hears of it. With `noop` it would not, and one that has ended reads nothing.
+fn templates_differ(a: &Task, b: &Task) -> bool {
+    let runs_on = b.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar);
+    let (a, b) = (&a.templates, &b.templates);
+    let same = |(a, b): (&Template, &Template)| {
+        let is_told = matches!(b.change_mode.as_str(), "signal" | "script");
+        let goes_on = runs_on && is_told && !b.envvars;
+        let rewritten = || Template { embedded_tmpl: b.embedded_tmpl.clone(), ..a.clone() };
+        a == b || (goes_on && !a.embedded_tmpl.is_empty() && rewritten() == *b)
+    };
+    a.len() != b.len() || !a.iter().zip(b).all(same)
+}
+
+fn resources_differ(a: &Resources, b: &Resources) -> bool {
+    a.cpu != b.cpu
+        || a.cores != b.cores
+        || a.memory_mb != b.memory_mb
+        || a.memory_max_mb != b.memory_max_mb
+        || a.secrets_mb != b.secrets_mb
+        || a.devices != b.devices
+        || a.numa != b.numa
+        || networks_differ(&a.networks, &b.networks)
+}
+
+/// Ports are compared as a set: their order means nothing.
+fn networks_differ(a: &[NetworkResource], b: &[NetworkResource]) -> bool {
+    let same = |(a, b): (&NetworkResource, &NetworkResource)| {
+        a.mode == b.mode
+            && a.mbits == b.mbits
+            && a.hostname == b.hostname
+            && a.dns == b.dns
+            && a.cni == b.cni
+            && ports(a) == ports(b)
+    };
+    a.len() != b.len() || !a.iter().zip(b).all(same)
+}
+
+fn ports(network: &NetworkResource) -> BTreeMap<&str, (i64, i64, &str, bool)> {
+    let default = |name: &'static str, given: &'_ str| given.is_empty().then_some(name);
+    network
+        .ports()
+        .map(|port| {
+            let host = default("default", &port.host_network).unwrap_or(&port.host_network);
+            (port.label.as_str(), (port.value, port.to, host, port.ignore_collision))
+        })
+        .collect()
+}
+
+fn connect_differs(a: &[Service], b: &[Service]) -> bool {
+    let connects = |services: &[Service]| -> Vec<serde_json::Value> {
+        services.iter().filter_map(|s| s.connect.clone()).collect()
+    };
+    connects(a) != connects(b)
+}
+
+/// The meta a task sees: its own over its group's over its job's.
+fn meta<'a>(job: &'a Job, group: &'a TaskGroup, task: &'a Task) -> BTreeMap<&'a str, &'a str> {
+    [&job.meta, &group.meta, &task.meta]
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| (key.as_str(), value.as_str()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_model::task::Lifecycle;
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_text_that_stops_nobody_is_changed_in_place() {
+        let template = |mode: &str, text: &str| Template {
+            dest_path: "local/app.conf".to_owned(),
+            embedded_tmpl: text.to_owned(),
+            change_mode: mode.to_owned(),
+            ..Template::default()
+        };
+        let task = |template| Task { templates: vec![template], ..Task::default() };
+        let differ = |a, b| templates_differ(&task(a), &task(b));
+        assert!(!differ(template("signal", "a"), template("signal", "b")));
+        assert!(differ(template("noop", "a"), template("noop", "b")), "nobody would tell it");
+        assert!(!differ(template("restart", "a"), template("restart", "a")));
+        assert!(differ(template("restart", "a"), template("restart", "b")));
+        assert!(differ(template("signal", "a"), template("noop", "b")));
+        let environment = |text: &str| Template { envvars: true, ..template("signal", text) };
+        assert!(differ(environment("a"), environment("b")));
+        assert!(templates_differ(&task(template("signal", "a")), &Task::default()));
+        let lifecycle = Some(Lifecycle { hook: "prestart".to_owned(), sidecar: false });
+        let once = |text| Task { lifecycle: lifecycle.clone(), ..task(template("signal", text)) };
+        assert!(templates_differ(&once("a"), &once("b")), "it has ended");
+    }
+}

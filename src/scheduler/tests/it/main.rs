@@ -1,0 +1,16 @@
+//! The scheduler on a world of its own: no server, no clock.
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "tests panic on unexpected results and print their reports"
+)]
+
+mod harness;
+
+mod constraints;
+mod oracle;
+mod placement;
+mod properties;
+mod rolling;
+mod scoring;
+mod systems;

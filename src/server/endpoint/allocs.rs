@@ -1,0 +1,165 @@
+//! ◇ Allocations: what nodes ask and say of them, and stopping one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use stead_model::allocation::DesiredTransition;
+use stead_model::{
+    AllocId, Allocation, ClientStatus, EvalTrigger, Evaluation, Index, JobKey, JobType, NodeId,
+};
+use stead_state::watch::Topic;
+use stead_state::{Intent, State};
+
+use super::eval_of;
+use super::jobs::JobChanged;
+use crate::{Server, ServerError, now};
+
+/// How long [`Server::node_allocs`] waits for a change.
+const WAIT: Duration = Duration::from_mins(5);
+
+/// What a node was told last of its allocations: how many there were, and when a server last changed one of them.
+/// That one is gone shows in the first number only.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenAllocs {
+    count: usize,
+    newest: Index,
+    /// Under which leader. Another may have forgotten something.
+    #[serde(default)]
+    term: u64,
+}
+
+/// What the servers want of a node.
+#[derive(Debug, Clone, Default)]
+pub struct NodeAllocs {
+    /// The index of the state in which that was so.
+    pub index: Index,
+    /// The identity of the cluster in that state; empty before it has one.
+    pub cluster: String,
+    /// Every allocation of the node, each with its job.
+    pub allocs: Vec<Arc<Allocation>>,
+    /// What is seen with that.
+    pub seen: SeenAllocs,
+    /// The term of raft in which that was so.
+    pub term: u64,
+}
+
+impl Server {
+    /// Stops an allocation; its job gets another in its place.
+    pub async fn stop_alloc(
+        &self,
+        id: &AllocId,
+        no_shutdown_delay: bool,
+    ) -> Result<JobChanged, ServerError> {
+        let state = self.state();
+        let alloc = state
+            .alloc(id)
+            .cloned()
+            .ok_or_else(|| ServerError::NotFound("allocation not found".to_owned()))?;
+        let eval =
+            state.job(&alloc.job_key()).map(|job| eval_of(job, EvalTrigger::AllocStop, now()));
+        let eval_id = eval.as_ref().map(|eval| eval.id.clone()).unwrap_or_default();
+        let transition = DesiredTransition {
+            migrate: Some(true),
+            no_shutdown_delay: no_shutdown_delay.then_some(true),
+            ..DesiredTransition::default()
+        };
+        let intent = Intent::UpdateDesiredTransitions {
+            transitions: BTreeMap::from([(id.clone(), transition)]),
+            evals: eval.into_iter().collect(),
+        };
+        let index = self.propose(intent).await?.index;
+        Ok(JobChanged { index, eval_id, eval_create_index: index, ..JobChanged::default() })
+    }
+
+    /// Every allocation of a node, each with its job, as soon as that is not what it has `seen` any more; at the latest
+    /// after some minutes. Give the index and what is seen now to the next call.
+    ///
+    /// A node must say of each that is to stop that it ended, also of those it never started: until then their room
+    /// is not given to others.
+    pub async fn node_allocs(
+        &self,
+        node: &NodeId,
+        mut after: Index,
+        seen: SeenAllocs,
+    ) -> NodeAllocs {
+        loop {
+            let term = self.raft().stats().term;
+            let allocs = self.node_allocs_in(term, node, after, seen).await;
+            if self.raft().stats().term == term {
+                return allocs;
+            }
+            // Another leader took over meanwhile: what is so under it is looked at anew.
+            after = 0;
+        }
+    }
+
+    async fn node_allocs_in(
+        &self,
+        term: u64,
+        node: &NodeId,
+        after: Index,
+        seen: SeenAllocs,
+    ) -> NodeAllocs {
+        let newest = |state: &State| {
+            let indexes = state.allocs_by_node(node).map(|alloc| alloc.alloc_modify_index);
+            let (count, newest) =
+                indexes.fold((0, 0), |(count, most), index| (count + 1, index.max(most)));
+            let now = SeenAllocs { count, newest, term };
+            // Nothing new is an index that nobody waits for.
+            (if after == 0 || now != seen { state.index().max(1) } else { 0 }, now)
+        };
+        let topics = [Topic::AllocsOfNode(node.clone())];
+        let (state, _, seen) = self.watch().block(&topics, after, WAIT, newest).await;
+        NodeAllocs {
+            index: state.index().max(1),
+            cluster: state.cluster_id().unwrap_or_default().to_owned(),
+            allocs: state.allocs_by_node(node).cloned().collect(),
+            seen,
+            term,
+        }
+    }
+
+    /// Takes over what a node says of its allocations. Jobs of which one failed, or came back, are looked at.
+    pub async fn update_allocs(&self, allocs: Vec<Allocation>) -> Result<Index, ServerError> {
+        let state = self.state();
+        let evals = evals_for(&state, &allocs);
+        let intent = Intent::UpdateAllocsFromClient { allocs, evals };
+        self.propose(intent).await.map(|proposed| proposed.index)
+    }
+}
+
+/// One evaluation for each job that what was told is news for.
+fn evals_for(state: &State, told: &[Allocation]) -> Vec<Evaluation> {
+    let mut jobs: BTreeMap<JobKey, EvalTrigger> = BTreeMap::new();
+    for told in told {
+        let Some(known) = state.alloc(&told.id) else { continue };
+        if let Some(trigger) = news(known, told) {
+            jobs.insert(known.job_key(), trigger);
+        }
+    }
+    let eval = |(key, trigger): (&JobKey, &EvalTrigger)| {
+        let job = state.job(key).filter(|job| !job.is_stopped())?;
+        Some(eval_of(job, *trigger, now()))
+    };
+    jobs.iter().filter_map(eval).collect()
+}
+
+fn news(known: &Allocation, told: &Allocation) -> Option<EvalTrigger> {
+    if known.client_status == ClientStatus::Unknown && told.client_status != ClientStatus::Unknown {
+        return Some(EvalTrigger::Reconnect);
+    }
+    let ended = told.client_status.is_terminal() && !known.is_terminal();
+    let failed = ended && told.client_status == ClientStatus::Failed;
+    let kind = known.job.as_ref().map_or(JobType::Service, |job| job.kind);
+    match kind {
+        JobType::Service | JobType::Batch if failed => Some(EvalTrigger::AllocFailure),
+        // It was stopped in a future that a restored snapshot knows nothing of.
+        JobType::Service if ended => Some(EvalTrigger::AllocStop),
+        JobType::Batch if ended && told.client_status == ClientStatus::Lost => {
+            Some(EvalTrigger::AllocStop)
+        }
+        JobType::Service | JobType::Batch | JobType::System | JobType::Sysbatch => None,
+    }
+}

@@ -1,0 +1,94 @@
+//! ◆ What a namespace adds to the tokens of its tasks: some of it always, the rest where an identity asks for it by name.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use stead_model::task::WorkloadIdentity;
+use stead_model::{Allocation, Node};
+
+/// What says who a task is, and nobody else may say.
+const OWN: [&str; 7] = ["aud", "exp", "iat", "iss", "jti", "nbf", "sub"];
+
+/// The claims that `namespace`, as its row has it, adds to a token of `task`.
+pub(super) fn added(
+    namespace: &Value,
+    identity: &WorkloadIdentity,
+    (alloc, task, node): (&Allocation, &str, Option<&Node>),
+) -> BTreeMap<String, String> {
+    let of = |field: &str| namespace[field].as_object().into_iter().flatten();
+    let wanted =
+        of("OptionalExtraClaims").filter(|(name, _)| identity.extra_claims.contains(*name));
+    let is_free = |name: &str| !OWN.contains(&name) && !name.starts_with("nomad_");
+    of("RequiredExtraClaims")
+        .chain(wanted)
+        .filter(|(name, _)| is_free(name))
+        .filter_map(|(name, text)| {
+            let fill = |name: &str| value(name, alloc, task, node);
+            Some((name.clone(), filled(text.as_str()?, fill)))
+        })
+        .collect()
+}
+
+/// `text` with each `${name}` replaced. What has no value becomes nothing.
+fn filled(text: &str, value: impl Fn(&str) -> Option<String>) -> String {
+    let (mut done, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once("${") {
+        let Some((name, left)) = after.split_once('}') else { break };
+        done.push_str(before);
+        done.push_str(&value(name.trim()).unwrap_or_default());
+        rest = left;
+    }
+    done + rest
+}
+
+/// Nomad: these names, and no others.
+fn value(name: &str, alloc: &Allocation, task: &str, node: Option<&Node>) -> Option<String> {
+    let job = alloc.job.as_deref()?;
+    if let Some(key) = name.strip_prefix("job.meta.") {
+        return job.meta.get(key).cloned();
+    }
+    Some(match name {
+        "job.region" => job.region.clone(),
+        "job.namespace" => alloc.namespace.clone(),
+        "job.id" => job.id.clone(),
+        "job.node_pool" => job.node_pool.clone(),
+        "group.name" => alloc.task_group.clone(),
+        "alloc.id" => alloc.id.to_string(),
+        "task.name" => task.to_owned(),
+        "node.id" => alloc.node_id.to_string(),
+        "node.datacenter" => node?.datacenter.clone(),
+        "node.pool" => node?.node_pool.clone(),
+        "node.class" => node?.node_class.clone(),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+    use stead_model::Job;
+
+    use super::*;
+
+    #[test]
+    fn a_namespace_adds_what_is_its_own_and_what_is_asked_for() {
+        let namespace = json!({
+            "RequiredExtraClaims": { "team": "a-${job.meta.team}", "sub": "root", "nomad_task": "x" },
+            "OptionalExtraClaims": { "where": "${node.id}/${task.name}${what}", "more": "1" },
+        });
+        let meta = [("team".to_owned(), "web".to_owned())].into();
+        let alloc = Allocation {
+            node_id: "n1".into(),
+            job: Some(Arc::new(Job { meta, ..Job::default() })),
+            ..Allocation::default()
+        };
+        let identity =
+            WorkloadIdentity { extra_claims: vec!["where".into()], ..WorkloadIdentity::default() };
+        let claims = added(&namespace, &identity, (&alloc, "main", None));
+        let pairs: Vec<_> = claims.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
+        assert_eq!(pairs, [("team", "a-web"), ("where", "n1/main")]);
+        assert_eq!(filled("a ${b", |_| None), "a ${b");
+    }
+}

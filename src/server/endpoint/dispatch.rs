@@ -1,0 +1,101 @@
+//! ◇ Children of jobs: launches of periodic ones, dispatches of parameterized ones.
+
+use std::sync::Arc;
+
+use stead_model::{EvalTrigger, Job, JobKey, Nanos, Timestamp};
+use stead_state::Intent;
+
+use super::eval_of;
+use super::jobs::JobChanged;
+use crate::dispatch::{Dispatch, dispatched, launched};
+use crate::{Server, ServerError, now};
+
+/// What a dispatch made.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Dispatched {
+    /// The ID of the job.
+    pub job_id: String,
+    /// When it was made.
+    pub job_create_index: stead_model::Index,
+    /// Its registration; without an evaluation when there was none to do.
+    pub changed: JobChanged,
+}
+
+impl Server {
+    /// Launches a periodic job as of `at`.
+    pub(crate) async fn launch(
+        &self,
+        parent: &Job,
+        at: Timestamp,
+    ) -> Result<JobChanged, ServerError> {
+        self.add_child(launched(parent, at, now()), EvalTrigger::PeriodicJob).await
+    }
+
+    /// Launches a periodic job now, whatever its times are and whether or not an earlier launch has ended.
+    pub async fn force_periodic_job(&self, key: &JobKey) -> Result<JobChanged, ServerError> {
+        let state = self.state();
+        let job = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
+        if job.periodic.is_none() || job.is_parameterized() {
+            return Err(ServerError::Invalid("can't force launch non-periodic job".to_owned()));
+        }
+        if job.is_stopped() {
+            return Err(ServerError::Invalid(format!("job \"{}\" is stopped", job.id)));
+        }
+        // Launches are named by the second: a second one in the same takes the next.
+        let mut at = now();
+        while state.job(&launched(&job, at, at).key()).is_some() {
+            at = at.plus(Nanos::from_secs(1));
+        }
+        self.launch(&job, at).await
+    }
+
+    /// Makes a job from a parameterized one.
+    pub async fn dispatch_job(
+        &self,
+        key: &JobKey,
+        with: &Dispatch,
+    ) -> Result<Dispatched, ServerError> {
+        let missing = || ServerError::NotFound("parameterized job not found".to_owned());
+        let parent = self.state().job(key).cloned().ok_or_else(missing)?;
+        let unique = stead_sys::ids::uuid();
+        let unique = unique.get(..8).unwrap_or(&unique);
+        let job = dispatched(&parent, with, unique, now()).map_err(ServerError::Invalid)?;
+        if let Some(first) = self.dispatched_with(key, &with.idempotency_token) {
+            return Ok(first);
+        }
+        let job_id = job.id.clone();
+        match self.add_child(job, EvalTrigger::JobRegister).await {
+            Ok(changed) => Ok(Dispatched { job_id, job_create_index: changed.index, changed }),
+            // Somebody was quicker with the same token.
+            Err(error @ ServerError::Conflict(_)) => {
+                self.dispatched_with(key, &with.idempotency_token).ok_or(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// What was made with this token before.
+    fn dispatched_with(&self, parent: &JobKey, token: &str) -> Option<Dispatched> {
+        let state = self.state();
+        let is_same = |child: &&Arc<Job>| child.dispatch_idempotency_token == *token;
+        let first = state.children(parent).filter(|_| !token.is_empty()).find(is_same)?;
+        Some(Dispatched {
+            job_id: first.id.clone(),
+            job_create_index: first.create_index,
+            changed: JobChanged { index: first.modify_index, ..JobChanged::default() },
+        })
+    }
+
+    async fn add_child(&self, job: Job, why: EvalTrigger) -> Result<JobChanged, ServerError> {
+        // A dispatched job may be periodic itself.
+        let eval = (!job.is_parent()).then(|| Box::new(eval_of(&job, why, now())));
+        let intent = Intent::RegisterJob {
+            job: Box::new(job),
+            submission: None,
+            enforce_index: Some(0),
+            eval,
+            first_plan: None,
+        };
+        self.propose(intent).await.map(|proposed| JobChanged::of(&proposed))
+    }
+}

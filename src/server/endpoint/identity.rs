@@ -1,0 +1,253 @@
+//! ◇ Who a task is: tokens that say so to others, and what it may read here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::Value;
+use stead_model::acl::rules::VariableCapability;
+use stead_model::acl::{Access, Own, Right};
+use stead_model::jwt::{Algorithm, Claims, Token};
+use stead_model::task::WorkloadIdentity;
+use stead_model::{AllocId, Allocation, Index, NodeId, RootKeyState, Timestamp, VariableKey};
+use stead_state::{RowTable, State, Table};
+
+use super::claims;
+use crate::secrets::{Keyring, KeyringError, implicit_acl};
+use crate::{Server, ServerError, now};
+
+/// Whom tokens name that are for these servers.
+const HERE: &str = "nomadproject.io";
+
+/// A task that the servers know.
+#[derive(Debug, Clone)]
+pub struct Workload {
+    alloc: Arc<Allocation>,
+    task: String,
+    access: Access,
+}
+
+impl Workload {
+    fn new(state: &State, alloc: Arc<Allocation>, task: &str) -> Self {
+        let (namespace, group) = (alloc.namespace.clone(), alloc.task_group.as_str());
+        // An allocation whose job is not known reads nothing.
+        let access = alloc.job.as_deref().map_or(Access::nothing(), |job| {
+            let paths = implicit_acl::paths(job, group, task).into();
+            let job = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
+            state.access_of_task(Own { namespace, paths }, [job, group, task])
+        });
+        Self { alloc, task: task.to_owned(), access }
+    }
+
+    /// What it may do: see what is its own, and what policies allow its job.
+    pub fn access(&self) -> &Access {
+        &self.access
+    }
+
+    /// Its namespace.
+    pub fn namespace(&self) -> &str {
+        &self.alloc.namespace
+    }
+
+    /// The node it was placed on.
+    pub fn node(&self) -> &NodeId {
+        &self.alloc.node_id
+    }
+
+    /// Whether it may read a variable.
+    pub fn may_read(&self, key: &VariableKey) -> bool {
+        self.access.allows(Right::Variable(key, VariableCapability::Read))
+    }
+
+    /// The same, with the reason why not.
+    pub fn check_read(&self, key: &VariableKey) -> Result<(), ServerError> {
+        if self.may_read(key) {
+            return Ok(());
+        }
+        let own = match &self.access {
+            Access::Limited { own: Some(own), .. } => own.paths.as_slice(),
+            Access::Limited { own: None, .. } | Access::Everything => &[],
+        };
+        let (task, namespace, paths) = (&self.task, self.namespace(), own.join("`, `"));
+        Err(ServerError::Denied(format!(
+            "variable `{key}` is not for task `{task}`, which reads `{paths}` of namespace `{namespace}`; every job reads `nomad/jobs`, and `stead acl policy apply -job …` allows more"
+        )))
+    }
+
+    fn identity(&self, name: &str) -> Option<&WorkloadIdentity> {
+        let task = self.alloc.group()?.task(&self.task)?;
+        task.identity.iter().chain(&task.identities).find(|identity| identity.name == name)
+    }
+
+    fn claims(
+        &self,
+        identity: &WorkloadIdentity,
+        issuer: Option<String>,
+        now: Timestamp,
+    ) -> Claims {
+        let Allocation { id, namespace, task_group, job, .. } = &*self.alloc;
+        let job = job.as_deref();
+        // Nomad: what another job launched is that one to others.
+        let job_id = job.map(|job| if job.parent_id.is_empty() { &job.id } else { &job.parent_id });
+        let job_id = job_id.map_or("", String::as_str);
+        let region = job.map_or("", |job| job.region.as_str());
+        let (task, name) = (&self.task, &identity.name);
+        let seconds = now.0 / 1_000_000_000;
+        let ends = seconds.saturating_add(identity.ttl.0 / 1_000_000_000);
+        Claims {
+            aud: identity.audience.clone(),
+            exp: (identity.ttl.0 > 0).then_some(ends),
+            iat: seconds,
+            iss: issuer,
+            jti: stead_sys::ids::uuid(),
+            nbf: seconds,
+            sub: format!("{region}:{namespace}:{job_id}:{task_group}:{task}:{name}"),
+            nomad_namespace: namespace.clone(),
+            nomad_job_id: job_id.to_owned(),
+            nomad_allocation_id: id.to_string(),
+            nomad_task: task.clone(),
+            extra: BTreeMap::new(),
+        }
+    }
+}
+
+impl Server {
+    /// A task of an allocation.
+    pub fn workload(&self, alloc: &AllocId, task: &str) -> Result<Workload, ServerError> {
+        let state = self.state();
+        let has_task = |alloc: &&Arc<Allocation>| {
+            alloc.group().is_some_and(|group| group.task(task).is_some())
+        };
+        let found = state.alloc(alloc).filter(has_task);
+        let missing = || ServerError::NotFound(format!("alloc {alloc}: no task `{task}` is known"));
+        Ok(Workload::new(&state, Arc::clone(found.ok_or_else(missing)?), task))
+    }
+
+    /// The same, as it is to what its job says that it reads. Without access control, whoever registers jobs reads everything; a
+    /// task that asks by itself does not.
+    pub fn workload_of_job(&self, alloc: &AllocId, task: &str) -> Result<Workload, ServerError> {
+        let workload = self.workload(alloc, task)?;
+        let is_open = !self.has_acl();
+        Ok(if is_open { Workload { access: Access::Everything, ..workload } } else { workload })
+    }
+
+    /// A new token that says who a task is, for those whom its identity `name` is meant for.
+    pub async fn sign_identity(
+        &self,
+        workload: &Workload,
+        name: &str,
+    ) -> Result<String, ServerError> {
+        let missing =
+            || ServerError::NotFound(format!("task `{}` has no identity `{name}`", workload.task));
+        let identity = workload.identity(name).ok_or_else(missing)?;
+        let mut claims = workload.claims(identity, self.inner.config.issuer.clone(), now());
+        let state = self.state();
+        if let Some(namespace) = state.row(RowTable::Namespaces, workload.namespace()) {
+            let node = state.node(workload.node()).map(|node| &**node);
+            let of = (&*workload.alloc, workload.task.as_str(), node);
+            claims.extra = claims::added(&namespace.value, identity, of);
+        }
+        let algorithm =
+            if identity.audience == [HERE] { Algorithm::Ed25519 } else { Algorithm::Rsa };
+        let root_key = self.active_root_key().await?;
+        self.with_keyring(move |keyring| keyring.sign(&root_key, algorithm, &claims)).await
+    }
+
+    /// The task that shows `token`; nothing when the token is not good here, or the task has ended.
+    pub async fn whose_token(&self, token: &str) -> Result<Option<Workload>, ServerError> {
+        let Some(token) = Token::read(token).filter(|token| token.claims.is_for(HERE, now()))
+        else {
+            return Ok(None);
+        };
+        let Some(root_key) = self.state().root_key(&token.root_key).cloned() else {
+            return Ok(None);
+        };
+        let claims = token.claims.clone();
+        if !self.with_keyring(move |keyring| keyring.has_signed(&root_key, &token)).await? {
+            return Ok(None);
+        }
+        let found = self.workload(&claims.nomad_allocation_id.as_str().into(), &claims.nomad_task);
+        Ok(found.ok().filter(|workload| !workload.alloc.is_client_terminal()))
+    }
+
+    /// The public keys that tokens are checked with, as JSON, and the index of the last change.
+    pub async fn public_keys(&self) -> Result<(Index, Vec<Value>), ServerError> {
+        let state = self.state();
+        let mut root_keys: Vec<_> = state.root_keys().cloned().collect();
+        root_keys.sort_by_key(|key| (key.state != RootKeyState::Active, key.create_index));
+        let keys = self.with_keyring(move |keyring| {
+            let keys = root_keys.iter().map(|key| keyring.public_keys(key));
+            Ok(keys.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+        });
+        let keys = keys.await?;
+        Ok((state.table_index(Table::RootKeys), keys))
+    }
+
+    /// The name by which others know these servers, as a URL.
+    pub fn issuer(&self) -> Option<&str> {
+        self.inner.config.issuer.as_deref()
+    }
+
+    /// Lets the keyring work where it holds nobody up: it may have to make a key first.
+    async fn with_keyring<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Keyring) -> Result<T, KeyringError> + Send + 'static,
+    ) -> Result<T, ServerError> {
+        let keyring = self.inner.config.keyring.clone();
+        let done = tokio::task::spawn_blocking(move || work(&keyring)).await;
+        done.unwrap_or(Err(KeyringError::Stopped)).map_err(ServerError::Keyring)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_model::{Job, Nanos, Task, TaskGroup};
+
+    use super::*;
+
+    fn workload() -> Workload {
+        let aws = WorkloadIdentity {
+            name: "aws".to_owned(),
+            audience: vec!["sts.amazonaws.com".to_owned()],
+            ttl: Nanos::from_secs(3600),
+            ..WorkloadIdentity::default()
+        };
+        let task = Task { name: "server".into(), identities: vec![aws], ..Task::default() };
+        let group = TaskGroup { name: "app".into(), tasks: vec![task], ..TaskGroup::default() };
+        let job = Job {
+            id: "web/dispatch-1".into(),
+            parent_id: "web".into(),
+            region: "global".into(),
+            task_groups: vec![group].into(),
+            ..Job::default()
+        };
+        let alloc = Allocation {
+            id: "a1".into(),
+            namespace: "team".into(),
+            task_group: "app".into(),
+            job: Some(Arc::new(job)),
+            ..Allocation::default()
+        };
+        Workload::new(&State::new(), Arc::new(alloc), "server")
+    }
+
+    #[test]
+    fn a_task_reads_its_own_variables_of_its_own_namespace() {
+        let (task, key) = (workload(), VariableKey::new);
+        assert!(task.check_read(&key("team", "nomad/jobs/web/app")).is_ok());
+        for other in [key("default", "nomad/jobs/web"), key("team", "nomad/jobs/web2")] {
+            let refused = task.check_read(&other).unwrap_err().to_string();
+            assert!(refused.contains("`nomad/jobs/web/app/server`"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn a_token_says_who_the_task_is_and_until_when() {
+        let task = workload();
+        let identity = task.identity("aws").unwrap();
+        let claims = task.claims(identity, None, Timestamp(10_000_000_000));
+        assert_eq!(claims.sub, "global:team:web:app:server:aws");
+        assert_eq!((claims.iat, claims.exp), (10, Some(3610)));
+        assert_eq!(claims.aud, ["sts.amazonaws.com"]);
+        assert!(task.identity("gcp").is_none());
+    }
+}

@@ -1,0 +1,80 @@
+//! ◇ What can be asked for, one file per noun. Each turns a request into one command; what depends on the state is
+//! decided when that is applied.
+
+mod acl;
+pub(crate) mod allocs;
+mod claims;
+mod config;
+pub(crate) mod deployments;
+pub(crate) mod dispatch;
+pub(crate) mod identity;
+pub(crate) mod jobs;
+pub(crate) mod nodes;
+pub(crate) mod operator;
+mod root_keys;
+mod services;
+pub(crate) mod variables;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use stead_model::{EvalId, EvalTrigger, Evaluation, Job, JobKey, NodeId, Timestamp};
+use stead_state::State;
+
+use super::{Server, now};
+
+impl Server {
+    /// An evaluation of a job as it is now; none when there is no such job or it is only a template for others.
+    pub(crate) fn job_eval(&self, key: &JobKey, triggered_by: EvalTrigger) -> Option<Evaluation> {
+        let state = self.state();
+        let job = state.job(key).filter(|job| !job.is_parent())?;
+        Some(eval_of(job, triggered_by, now()))
+    }
+
+    /// Evaluations of everything that runs on a node or could: its jobs, and all system jobs.
+    pub(crate) fn node_evals(
+        state: &State,
+        id: &NodeId,
+        triggered_by: EvalTrigger,
+    ) -> Vec<Evaluation> {
+        let Some(node) = state.node(id) else { return Vec::new() };
+        let now = now();
+        // One that was purged may have something left there to stop.
+        let present = state.allocs_by_node(id).filter(|alloc| !alloc.is_client_terminal());
+        let mut jobs: BTreeMap<JobKey, Arc<Job>> = present
+            .filter_map(|alloc| {
+                let key = alloc.job_key();
+                let job = state.job(&key).or(alloc.job.as_ref())?;
+                Some((key, Arc::clone(job)))
+            })
+            .collect();
+        let is_system = |job: &&Arc<Job>| {
+            matches!(job.kind, stead_model::JobType::System | stead_model::JobType::Sysbatch)
+                && !job.is_stopped()
+                && !job.is_parent()
+                && stead_scheduler::input::in_datacenters(node, &job.datacenters)
+        };
+        jobs.extend(state.jobs().filter(is_system).map(|job| (job.key(), Arc::clone(job))));
+        let eval = |job: &Arc<Job>| {
+            let eval = eval_of(job, triggered_by, now);
+            Evaluation { node_id: id.clone(), node_modify_index: node.modify_index, ..eval }
+        };
+        jobs.values().map(eval).collect()
+    }
+}
+
+/// A new evaluation of `job`.
+fn eval_of(job: &Job, triggered_by: EvalTrigger, now: Timestamp) -> Evaluation {
+    Evaluation {
+        id: EvalId::from(stead_sys::ids::uuid()),
+        namespace: job.namespace.clone(),
+        job_id: job.id.clone(),
+        priority: job.priority,
+        kind: job.kind.as_str().to_owned(),
+        triggered_by,
+        job_modify_index: job.job_modify_index,
+        create_time: now,
+        modify_time: now,
+        ..Evaluation::default()
+    }
+}

@@ -1,0 +1,37 @@
+//! ◇ Root keys: made, rotated, removed.
+
+use std::sync::Arc;
+
+use stead_model::root_key::Rotation;
+use stead_model::{Index, KeyId, RootKey};
+use stead_state::Intent;
+
+use crate::{Server, ServerError, now};
+
+impl Server {
+    /// Makes a new root key that takes over as `rotation` says. Returns it as it was made.
+    pub async fn rotate_root_key(
+        &self,
+        rotation: Rotation,
+    ) -> Result<(Index, RootKey), ServerError> {
+        let key = self.inner.config.keyring.make(now());
+        let intent = Intent::RotateRootKey { key: Box::new(key.clone()), rotation };
+        self.propose(intent).await.map(|proposed| (proposed.index, key))
+    }
+
+    /// Removes a root key that nothing is sealed with.
+    pub async fn remove_root_key(&self, id: &KeyId) -> Result<Index, ServerError> {
+        self.propose(Intent::RemoveRootKey(id.clone())).await.map(|proposed| proposed.index)
+    }
+
+    /// The root key that seals. The first one is made by who needs it first.
+    pub(crate) async fn active_root_key(&self) -> Result<Arc<RootKey>, ServerError> {
+        if let Some(key) = self.state().active_root_key() {
+            return Ok(Arc::clone(key));
+        }
+        self.rotate_root_key(Rotation::First).await?;
+        let state = self.state();
+        let none = || ServerError::Conflict("there is no active root key".to_owned());
+        state.active_root_key().cloned().ok_or_else(none)
+    }
+}

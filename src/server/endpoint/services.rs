@@ -1,0 +1,20 @@
+//! ◇ The catalogue of services. Nodes fill it with what they say of their allocations; here people take something out.
+
+use stead_model::{Index, ServiceKey};
+use stead_state::Intent;
+
+use crate::{Server, ServerError};
+
+impl Server {
+    /// Takes an entry out of the catalogue until its allocation offers it anew.
+    pub async fn delete_service(&self, key: &ServiceKey, id: &str) -> Result<Index, ServerError> {
+        let state = self.state();
+        let owner = state
+            .allocs_by_service(key)
+            .find(|alloc| alloc.service_registrations().any(|service| service.id == id))
+            .map(|alloc| alloc.id.clone())
+            .ok_or_else(|| ServerError::NotFound("service registration not found".to_owned()))?;
+        let intent = Intent::DeleteService { alloc: owner, id: id.to_owned() };
+        self.propose(intent).await.map(|proposed| proposed.index)
+    }
+}

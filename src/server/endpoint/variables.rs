@@ -1,0 +1,181 @@
+//! ◇ Variables. They are sealed and opened here: what is before this room sees items, what is behind it never does.
+
+use stead_model::{
+    Index, Items, Nanos, Sealed, SealedVariable, Variable, VariableKey, VariableLock,
+    VariableMetadata,
+};
+use stead_state::command::LockOperation;
+use stead_state::{Intent, Reply, RowTable, State};
+use stead_sys::error;
+
+use crate::secrets::{KeyringError, validate};
+use crate::{Proposed, Server, ServerError};
+
+/// What is to be written.
+#[derive(Debug, Clone, Default)]
+pub struct PutVariable {
+    /// Where.
+    pub key: VariableKey,
+    /// What.
+    pub items: Items,
+    /// Write only if the variable's `modify_index` is this (0: only if it does not exist).
+    pub check_index: Option<Index>,
+    /// The lock that the writer holds; empty for none.
+    pub lock_id: String,
+}
+
+/// Why nothing was written though nothing was wrong: somebody else was there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Contested {
+    /// It is not at the index that was assumed. This is what is there; without indexes if there is nothing.
+    Changed(Box<Variable>),
+    /// Another holds its lock.
+    Locked,
+}
+
+impl Server {
+    /// A variable, open. Changes of it are told as [`crate::state::RowKey::Variable`].
+    pub fn variable(&self, namespace: &str, path: &str) -> Result<Option<Variable>, ServerError> {
+        let state = self.state();
+        let sealed = state.variable(&VariableKey::new(namespace, path));
+        sealed.map(|sealed| self.open_variable(&state, sealed)).transpose()
+    }
+
+    /// Variables of a namespace whose path begins with `prefix`. Changes of any are told as [`crate::state::Table::Variables`].
+    pub fn variables(&self, namespace: &str, prefix: &str) -> Vec<VariableMetadata> {
+        let state = self.state();
+        state.variables_by_prefix(namespace, prefix).map(|found| found.metadata.clone()).collect()
+    }
+
+    /// Opens a variable of `state`.
+    pub fn open_variable(
+        &self,
+        state: &State,
+        sealed: &SealedVariable,
+    ) -> Result<Variable, ServerError> {
+        let SealedVariable { metadata, sealed } = sealed;
+        let missing = || KeyringError::Missing {
+            variable: metadata.key.clone(),
+            root_key: sealed.key_id.clone(),
+        };
+        let root_key = state.root_key(&sealed.key_id).ok_or_else(missing);
+        let items =
+            root_key.and_then(|key| self.inner.config.keyring.open(key, &metadata.key, sealed));
+        let items = items.map_err(ServerError::Keyring)?;
+        Ok(Variable { metadata: metadata.clone(), items })
+    }
+
+    /// Writes a variable.
+    pub async fn put_variable(
+        &self,
+        put: PutVariable,
+    ) -> Result<Result<Variable, Contested>, ServerError> {
+        let PutVariable { key, items, check_index, lock_id } = put;
+        self.check(&key, &items)?;
+        let intent = |sealed| Intent::PutVariable {
+            key: key.clone(),
+            sealed,
+            check_index,
+            lock_id: lock_id.clone(),
+        };
+        let proposed = self.propose_sealed(&key, &items, intent).await;
+        self.written(&key, items, proposed)
+    }
+
+    /// Removes a variable; one that is not there is gone already.
+    pub async fn delete_variable(
+        &self,
+        key: &VariableKey,
+        check_index: Option<Index>,
+    ) -> Result<Result<Index, Contested>, ServerError> {
+        let intent = Intent::DeleteVariable { key: key.clone(), check_index };
+        let proposed = self.propose(intent).await;
+        let index = proposed.as_ref().map_or(0, |proposed| proposed.index);
+        let written = self.written(key, Items::default(), proposed)?;
+        Ok(written.map(|_| index))
+    }
+
+    /// Takes the lock of a variable, which is made if it is not there. Without `items` it keeps what it holds.
+    pub async fn acquire_lock(
+        &self,
+        key: &VariableKey,
+        items: Items,
+        (ttl, lock_delay): (Nanos, Nanos),
+    ) -> Result<Result<Variable, Contested>, ServerError> {
+        self.check(key, &items)?;
+        let wrong = validate::check_lock(ttl, lock_delay);
+        if !wrong.is_empty() {
+            return Err(ServerError::Invalid(error::several(&wrong)));
+        }
+        let id = stead_sys::ids::uuid();
+        let lock = VariableLock { id, ttl, lock_delay, ..VariableLock::default() };
+        let intent = |sealed| {
+            let keeps_items = items.0.is_empty();
+            let operation = LockOperation::Acquire { lock: lock.clone(), sealed, keeps_items };
+            Intent::LockVariable { key: key.clone(), operation }
+        };
+        let proposed = self.propose_sealed(key, &items, intent).await;
+        self.written(key, items, proposed)
+    }
+
+    /// Holds on to a lock, or lets it go.
+    pub async fn change_lock(
+        &self,
+        key: &VariableKey,
+        operation: LockOperation,
+    ) -> Result<Result<Variable, Contested>, ServerError> {
+        let intent = Intent::LockVariable { key: key.clone(), operation };
+        let proposed = self.propose(intent).await;
+        self.written(key, Items::default(), proposed)
+    }
+
+    fn check(&self, key: &VariableKey, items: &Items) -> Result<(), ServerError> {
+        validate::check_path(key)
+            .and_then(|()| validate::check_items(items))
+            .map_err(ServerError::Invalid)?;
+        if self.state().row(RowTable::Namespaces, &key.namespace).is_none() {
+            let text = format!("namespace \"{}\" does not exist", key.namespace);
+            return Err(ServerError::Invalid(text));
+        }
+        Ok(())
+    }
+
+    /// Seals `items` and proposes what `intent` makes of that; once more if another root key became active meanwhile.
+    async fn propose_sealed(
+        &self,
+        key: &VariableKey,
+        items: &Items,
+        intent: impl Fn(Sealed) -> Intent + Send + Sync,
+    ) -> Result<Proposed, ServerError> {
+        loop {
+            let root_key = self.active_root_key().await?;
+            let sealed = self.inner.config.keyring.seal(&root_key, key, items);
+            let proposed = self.propose(intent(sealed.map_err(ServerError::Keyring)?)).await;
+            let state = self.state();
+            let is_rotated = state.active_root_key().is_some_and(|now| now.id != root_key.id);
+            if !is_rotated || !matches!(proposed, Err(ServerError::Conflict(_))) {
+                return proposed;
+            }
+        }
+    }
+
+    fn written(
+        &self,
+        key: &VariableKey,
+        items: Items,
+        proposed: Result<Proposed, ServerError>,
+    ) -> Result<Result<Variable, Contested>, ServerError> {
+        let nothing = || VariableMetadata { key: key.clone(), ..VariableMetadata::default() };
+        match proposed.map(|proposed| proposed.reply) {
+            Ok(Reply::Variable(metadata)) => Ok(Ok(Variable { metadata: *metadata, items })),
+            Ok(_) => Ok(Ok(Variable { metadata: nothing(), items })),
+            Err(ServerError::Conflict(_)) => {
+                let found = self.variable(&key.namespace, &key.path)?;
+                let nothing = || Variable { metadata: nothing(), items: Items::default() };
+                Ok(Err(Contested::Changed(Box::new(found.unwrap_or_else(nothing)))))
+            }
+            Err(ServerError::Locked(_)) => Ok(Err(Contested::Locked)),
+            Err(error) => Err(error),
+        }
+    }
+}

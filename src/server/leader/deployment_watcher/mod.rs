@@ -1,0 +1,422 @@
+//! ◆ What a deployment needs: the next step when allocations are healthy, replacements for unhealthy ones, an end
+//! when there is no progress, the way back to the last stable version, promotion.
+//!
+//! ```text
+//! running ──all healthy (the scheduler says so)──▶ successful
+//!    │ └─canaries healthy, auto_promote──▶ promoted ──▶ running
+//!    ├──no progress by the deadline──────────────┐
+//!    ├──unhealthy, and no deadline is set────────┼──▶ failed ──auto_revert──▶ the job is the last stable version again
+//!    └──unhealthy, and no replacement is allowed─┘
+//! paused: nothing is done
+//! ```
+//!
+//! Level-triggered: [`look`] says what the present state needs; [`Memory`] keeps what was already done about it.
+
+pub(crate) mod runner;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use stead_model::deployment::DeploymentState;
+use stead_model::plan::DeploymentStatusUpdate;
+use stead_model::{
+    AllocId, Allocation, Deployment, DeploymentStatus, Index, Job, Steady, Timestamp,
+};
+use stead_scheduler::reschedule;
+
+/// A deployment and what belongs to it.
+#[derive(Debug)]
+pub struct View<'a> {
+    /// The deployment.
+    pub deployment: &'a Deployment,
+    /// Its allocations.
+    pub allocs: Vec<Arc<Allocation>>,
+    /// The kept versions of its job, newest first.
+    pub versions: Vec<Arc<Job>>,
+}
+
+/// What was already done about a deployment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Memory {
+    /// Health up to this index led to an evaluation.
+    handled: Index,
+    /// By group.
+    waits: BTreeMap<String, Wait>,
+}
+
+/// A wait for progress. It lasts the whole `progress_deadline` from when this leader learns of it. The state has an end by the wall
+/// clock, for people: but neither a clock that is set nor a time in which nobody led is a reason to take a job back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Wait {
+    /// The group's deadline and healthy allocations when it began: with others there is another wait.
+    of: (Timestamp, i64),
+    ends: Steady,
+}
+
+impl Memory {
+    /// When to look again though nothing changes.
+    pub fn deadline(&self) -> Option<Steady> {
+        self.waits.values().map(|wait| wait.ends).min()
+    }
+
+    /// What was to be done about health was not done.
+    pub fn forget_handled(&mut self) {
+        self.handled = 0;
+    }
+
+    fn renew_waits(&mut self, deployment: &Deployment, now: Steady) {
+        let before = std::mem::take(&mut self.waits);
+        for (name, group) in deployment.task_groups.iter().filter(|(_, one)| lacks_progress(one)) {
+            let of = (group.require_progress_by, group.healthy_allocs);
+            let same = before.get(name).copied().filter(|wait| wait.of == of);
+            let wait = same.unwrap_or_else(|| Wait { of, ends: now.plus(group.progress_deadline) });
+            self.waits.insert(name.clone(), wait);
+        }
+    }
+}
+
+/// What a deployment needs.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Action {
+    /// The scheduler should look: somebody is healthy.
+    Evaluate,
+    /// These failed or are unhealthy and may be replaced; the scheduler should look.
+    Replace(Vec<AllocId>),
+    /// All canaries are healthy.
+    Promote,
+    /// It is given up; the job goes back to the version that is given, if one is.
+    Fail(DeploymentStatusUpdate, Option<Box<Job>>),
+}
+
+/// What the deployment needs now.
+pub fn look(view: &View<'_>, memory: &mut Memory, now: Steady) -> Vec<Action> {
+    let deployment = view.deployment;
+    match deployment.status {
+        DeploymentStatus::Running | DeploymentStatus::Initializing => {}
+        DeploymentStatus::Pending
+        | DeploymentStatus::Paused
+        | DeploymentStatus::Blocked
+        | DeploymentStatus::Unblocking
+        | DeploymentStatus::Successful
+        | DeploymentStatus::Failed
+        | DeploymentStatus::Cancelled => {
+            memory.waits.clear();
+            return Vec::new();
+        }
+    }
+    memory.renew_waits(deployment, now);
+    let is_late = memory.deadline().is_some_and(|ends| ends <= now);
+    if let Some(why) = is_late.then_some(Why::NoProgress).or_else(|| lost_cause(view)) {
+        return vec![fail(view, why)];
+    }
+    let mut actions = Vec::new();
+    let replace: Vec<AllocId> =
+        view.allocs.iter().filter(|alloc| wants_replacement(alloc)).map(|a| a.id.clone()).collect();
+    if !replace.is_empty() {
+        actions.push(Action::Replace(replace));
+    }
+    let news = view.allocs.iter().filter_map(|alloc| healthy_since(alloc)).max().unwrap_or(0);
+    if news > memory.handled {
+        memory.handled = news;
+        actions.push(Action::Evaluate);
+    }
+    if may_promote(view) {
+        actions.push(Action::Promote);
+    }
+    actions
+}
+
+fn healthy_since(alloc: &Allocation) -> Option<Index> {
+    let status = alloc.deployment_status.as_ref()?;
+    (status.healthy == Some(true)).then_some(status.modify_index)
+}
+
+fn is_unhealthy(alloc: &Allocation) -> bool {
+    alloc.deployment_status.as_ref().is_some_and(|status| status.healthy == Some(false))
+}
+
+/// Unhealthy or failed, not replaced yet and not marked for it.
+fn wants_replacement(alloc: &Allocation) -> bool {
+    let failed = is_unhealthy(alloc) || alloc.client_status == stead_model::ClientStatus::Failed;
+    failed
+        && !alloc.is_server_terminal()
+        && alloc.next_allocation.is_empty()
+        && !alloc.desired_transition.should_reschedule()
+}
+
+/// Whether the group still owes healthy allocations by a deadline. One that only waits for a promotion does not.
+fn lacks_progress(group: &DeploymentState) -> bool {
+    let owes = if group.desired_canaries > 0 && !group.promoted {
+        group.healthy_allocs < group.desired_canaries
+    } else {
+        group.healthy_allocs < group.desired_total
+    };
+    owes && group.progress_deadline.0 > 0 && !group.require_progress_by.is_never()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Why {
+    NoProgress,
+    Unhealthy,
+}
+
+fn lost_cause(view: &View<'_>) -> Option<Why> {
+    let groups = &view.deployment.task_groups;
+    let is_lost = |alloc: &&Arc<Allocation>| {
+        let Some(group) = groups.get(&alloc.task_group) else { return false };
+        let no_deadline = group.progress_deadline.0 == 0;
+        is_unhealthy(alloc)
+            && alloc.next_allocation.is_empty()
+            && !alloc.is_server_terminal()
+            && (no_deadline || !may_be_replaced(alloc))
+    };
+    view.allocs.iter().any(|alloc| is_lost(&alloc)).then_some(Why::Unhealthy)
+}
+
+/// Whether attempts are left. A group without a policy waits for the deadline, as a person may still help.
+fn may_be_replaced(alloc: &Allocation) -> bool {
+    let Some(policy) = alloc.group().and_then(|group| group.reschedule_policy.as_ref()) else {
+        return true;
+    };
+    if policy.unlimited {
+        return true;
+    }
+    let used = alloc.reschedule_tracker.as_ref().map_or(0, |tracker| tracker.events.len());
+    i64::try_from(used).unwrap_or(i64::MAX) < policy.attempts
+        && reschedule::next_delay(alloc) < policy.interval
+}
+
+fn fail(view: &View<'_>, why: Why) -> Action {
+    let text = match why {
+        Why::NoProgress => "Failed due to progress deadline",
+        Why::Unhealthy => "Failed due to unhealthy allocations",
+    };
+    let reverts = view.deployment.task_groups.values().any(|group| {
+        let guilty = match why {
+            Why::NoProgress => lacks_progress(group),
+            Why::Unhealthy => group.unhealthy_allocs > 0,
+        };
+        guilty && group.auto_revert
+    });
+    let (text, revert) = if reverts {
+        rollback(view.deployment, &view.versions, text)
+    } else {
+        (text.to_owned(), None)
+    };
+    Action::Fail(status(view.deployment, &text), revert.map(Box::new))
+}
+
+fn status(deployment: &Deployment, text: &str) -> DeploymentStatusUpdate {
+    DeploymentStatusUpdate {
+        deployment_id: deployment.id.clone(),
+        status: DeploymentStatus::Failed,
+        status_description: text.to_owned(),
+    }
+}
+
+/// The version to go back to, and the sentence that says so.
+pub fn rollback(
+    deployment: &Deployment,
+    versions: &[Arc<Job>],
+    text: &str,
+) -> (String, Option<Job>) {
+    let current = versions.iter().find(|job| job.version == deployment.job_version);
+    let stable = versions.iter().find(|job| job.stable && job.version < deployment.job_version);
+    let (Some(stable), Some(current)) = (stable, current) else {
+        return (format!("{text} - no stable job version to auto revert to"), None);
+    };
+    let back = Job {
+        version: current.version,
+        create_index: current.create_index,
+        modify_index: current.modify_index,
+        job_modify_index: current.job_modify_index,
+        status: current.status,
+        status_description: current.status_description.clone(),
+        stable: current.stable,
+        // A job that was stopped in between is what it was before, and stopped.
+        stop: current.stop,
+        submit_time: current.submit_time,
+        nomad_token_id: current.nomad_token_id.clone(),
+        version_tag: current.version_tag.clone(),
+        ..Job::clone(stable)
+    };
+    if back == **current {
+        let text = format!(
+            "{text} - not rolling back to stable job version {} as current job has same specification",
+            stable.version
+        );
+        return (text, None);
+    }
+    (format!("{text} - rolling back to job version {}", stable.version), Some(back))
+}
+
+/// Whether all canaries are healthy and every group that has some wants to be promoted by itself.
+fn may_promote(view: &View<'_>) -> bool {
+    let mut with_canaries = view
+        .deployment
+        .task_groups
+        .iter()
+        .filter(|(_, group)| group.desired_canaries > 0)
+        .peekable();
+    let healthy = |name: &str| {
+        let of_group = |alloc: &&Arc<Allocation>| {
+            alloc.task_group == name
+                && !alloc.is_terminal()
+                && alloc
+                    .deployment_status
+                    .as_ref()
+                    .is_some_and(|status| status.canary && status.healthy == Some(true))
+        };
+        i64::try_from(view.allocs.iter().filter(of_group).count()).unwrap_or(i64::MAX)
+    };
+    view.deployment.requires_promotion()
+        && with_canaries.peek().is_some()
+        && with_canaries.all(|(name, group)| {
+            group.auto_promote && (group.promoted || healthy(name) >= group.desired_canaries)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_model::allocation::AllocDeploymentStatus;
+    use stead_model::{ClientStatus, Nanos};
+
+    use super::*;
+
+    const NOW: Steady = Steady(1_000_000_000_000);
+
+    fn deployment(change: impl FnOnce(&mut DeploymentState)) -> Deployment {
+        let mut group = DeploymentState {
+            desired_total: 2,
+            progress_deadline: Nanos::from_secs(60),
+            require_progress_by: Timestamp(1),
+            ..DeploymentState::default()
+        };
+        change(&mut group);
+        Deployment {
+            id: "d".into(),
+            job_version: 1,
+            status: DeploymentStatus::Running,
+            task_groups: BTreeMap::from([("app".to_owned(), group)]),
+            ..Deployment::default()
+        }
+    }
+
+    fn alloc(id: &str, healthy: Option<bool>, index: Index) -> Arc<Allocation> {
+        Arc::new(Allocation {
+            id: id.into(),
+            task_group: "app".into(),
+            deployment_status: Some(AllocDeploymentStatus {
+                healthy,
+                modify_index: index,
+                ..AllocDeploymentStatus::default()
+            }),
+            ..Allocation::default()
+        })
+    }
+
+    fn job(version: u64, stable: bool, priority: i64) -> Arc<Job> {
+        Arc::new(Job { priority, stable, version, ..Job::default() })
+    }
+
+    fn view(deployment: &Deployment, allocs: Vec<Arc<Allocation>>) -> View<'_> {
+        View { deployment, allocs, versions: vec![job(1, false, 2), job(0, true, 1)] }
+    }
+
+    #[test]
+    fn health_leads_to_one_evaluation() {
+        let running = deployment(|_| {});
+        let mut memory = Memory::default();
+        let view = view(&running, vec![alloc("a", Some(true), 7), alloc("b", None, 0)]);
+        assert_eq!(look(&view, &mut memory, NOW), [Action::Evaluate]);
+        assert_eq!(look(&view, &mut memory, NOW), []);
+    }
+
+    #[test]
+    fn an_unhealthy_one_is_replaced_once() {
+        let running = deployment(|_| {});
+        let mut marked = Allocation::clone(&alloc("b", Some(false), 7));
+        marked.desired_transition.reschedule = Some(true);
+        let view = view(&running, vec![alloc("a", Some(false), 7), Arc::new(marked)]);
+        let actions = look(&view, &mut Memory::default(), NOW);
+        assert_eq!(actions, [Action::Replace(vec!["a".into()])]);
+    }
+
+    #[test]
+    fn one_that_ended_badly_before_it_was_healthy_is_replaced() {
+        let running = deployment(|_| {});
+        let mut failed = Allocation::clone(&alloc("a", None, 0));
+        failed.client_status = ClientStatus::Failed;
+        let view = view(&running, vec![Arc::new(failed)]);
+        assert_eq!(look(&view, &mut Memory::default(), NOW), [Action::Replace(vec!["a".into()])]);
+    }
+
+    #[test]
+    fn without_a_deadline_the_first_unhealthy_one_fails_it() {
+        let running = deployment(|group| group.progress_deadline = Nanos::ZERO);
+        let view = view(&running, vec![alloc("a", Some(false), 7)]);
+        let actions = look(&view, &mut Memory::default(), NOW);
+        let [Action::Fail(update, None)] = &actions[..] else { panic!("{actions:?}") };
+        assert_eq!(update.status_description, "Failed due to unhealthy allocations");
+    }
+
+    #[test]
+    fn no_progress_fails_it_and_goes_back_to_the_last_stable_version() {
+        let running = deployment(|group| group.auto_revert = true);
+        let view = view(&running, vec![alloc("a", None, 0)]);
+        let mut memory = Memory::default();
+        assert!(look(&view, &mut memory, NOW).is_empty());
+        let due = memory.deadline().unwrap();
+        let actions = look(&view, &mut memory, due);
+        assert!(look(&view, &mut Memory::default(), due).is_empty(), "a new leader waits anew");
+        let [Action::Fail(update, Some(back))] = &actions[..] else { panic!("{actions:?}") };
+        assert_eq!(
+            update.status_description,
+            "Failed due to progress deadline - rolling back to job version 0"
+        );
+        assert_eq!(back.priority, 1);
+    }
+
+    #[test]
+    fn progress_begins_another_wait_whatever_the_wall_clock_says() {
+        let (waiting, further) = (deployment(|_| {}), deployment(|group| group.healthy_allocs = 1));
+        let mut memory = Memory::default();
+        let mut fails = |deployment, passed| {
+            let now = NOW.plus(Nanos::from_secs(passed));
+            !look(&view(deployment, Vec::new()), &mut memory, now).is_empty()
+        };
+        assert!(!fails(&waiting, 0) && !fails(&waiting, 40) && !fails(&further, 50));
+        assert!(!fails(&further, 109) && fails(&further, 110));
+    }
+
+    #[test]
+    fn it_does_not_go_back_to_the_same_specification() {
+        let running = deployment(|_| {});
+        let versions = [job(1, false, 1), job(0, true, 1)];
+        let (text, back) = rollback(&running, &versions, "Failed");
+        assert!(back.is_none() && text.contains("same specification"), "{text}");
+    }
+
+    #[test]
+    fn one_that_waits_for_promotion_has_no_deadline_and_promotes_itself_if_it_may() {
+        let canarying = deployment(|group| {
+            group.desired_canaries = 1;
+            group.healthy_allocs = 1;
+            group.auto_promote = true;
+        });
+        let mut canary = Allocation::clone(&alloc("a", Some(true), 7));
+        canary.deployment_status.as_mut().unwrap().canary = true;
+        let view = view(&canarying, vec![Arc::new(canary)]);
+        let mut memory = Memory { handled: 7, ..Memory::default() };
+        assert_eq!(look(&view, &mut memory, NOW), [Action::Promote]);
+        assert_eq!(memory.deadline(), None);
+    }
+
+    #[test]
+    fn a_paused_one_is_left_alone() {
+        let mut paused = deployment(|group| group.progress_deadline = Nanos::ZERO);
+        paused.status = DeploymentStatus::Paused;
+        let view = view(&paused, vec![alloc("a", Some(false), 7)]);
+        assert!(look(&view, &mut Memory::default(), Steady(i64::MAX)).is_empty());
+    }
+}

@@ -1,0 +1,80 @@
+//! ◇ The loop of garbage: looks from time to time while something is over, and sleeps when nothing is.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use stead_model::{NodeStatus, Timestamp};
+use stead_state::{AclChange, State};
+use stead_sys::tasks::Tasks;
+use tokio::sync::mpsc;
+
+use super::{Thresholds, ended_tokens, garbage, old_keys, unneeded_keys};
+use crate::Server;
+use crate::error::ServerError;
+use crate::leader::{Flags, event_loop};
+
+/// Runs the loop.
+pub(crate) async fn run(
+    server: Server,
+    tasks: Tasks,
+    hints: mpsc::Receiver<()>,
+    flags: Arc<Flags>,
+) {
+    let every = server.inner.config.collect_every;
+    let mut next: Option<Timestamp> = None;
+    let turn = |_: Vec<()>, now: Timestamp| {
+        if next.is_some_and(|at| at <= now) {
+            next = None;
+            let (server, keep) = (server.clone(), server.inner.config.keep);
+            tasks.spawn("collect", async move {
+                if let Err(error) = server.collect(&keep).await {
+                    tracing::warn!(%error, "garbage could not be collected");
+                }
+            });
+        }
+        if next.is_none() && is_any_over(&server.state()) {
+            next = Some(now.plus(every));
+        }
+        flags.collecting.store(next.is_some(), Ordering::Release);
+        next
+    };
+    event_loop::drive(hints, tasks.stop_token(), turn).await;
+}
+
+/// Whether there is anything that will be garbage some day without anything else happening.
+fn is_any_over(state: &Arc<State>) -> bool {
+    state.evals().any(|eval| eval.is_terminal())
+        || state.nodes().any(|node| node.status == NodeStatus::Down)
+        || state.allocs().any(|alloc| alloc.is_terminal())
+        || state.acl_tokens().any(|token| !token.expiration_time.is_never())
+        || unneeded_keys(state).next().is_some()
+}
+
+impl Server {
+    /// Forgets what is over for longer than `keep` says.
+    pub(crate) async fn collect(&self, keep: &Thresholds) -> Result<(), ServerError> {
+        let (state, now) = (self.state(), crate::now());
+        let tokens = ended_tokens(&state, keep.token, now);
+        if !tokens.is_empty() {
+            self.change_acl(AclChange::DeleteTokens(tokens)).await?;
+        }
+        let found = garbage(&state, keep, now);
+        if !found.is_empty() {
+            self.propose(found.intent()).await?;
+        }
+        // Last: one that is needed again meanwhile is refused, and keeps nothing else from being forgotten.
+        for key in old_keys(&state, keep.root_key, now) {
+            self.remove_root_key(&key).await?;
+        }
+        Ok(())
+    }
+
+    /// Forgets everything that is over, at once.
+    pub async fn force_collect(&self) -> Result<(), ServerError> {
+        // What was only kept by something that went in the first round goes in the next ones.
+        for _ in 0..3 {
+            self.collect(&Thresholds::FORCE).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,215 @@
+//! ◆ Which nodes are heard of.
+//!
+//! ```text
+//! registered or heard ──▶ alive until ttl + grace ──nothing heard──▶ missed (the server marks it down)
+//!                             ▲ until failover_ttl: after a change of leader, or after this one overslept or had no quorum
+//! ```
+
+pub(crate) mod runner;
+
+use std::collections::{BTreeSet, HashMap};
+
+use stead_model::{Nanos, NodeId, Timestamp};
+use stead_scheduler::rng::Sequence;
+
+/// How often nodes must be heard of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pace {
+    /// The least time between two heartbeats of a node.
+    pub min_ttl: Nanos,
+    /// Heartbeats a second that the servers take of all nodes together.
+    pub max_per_second: u32,
+    /// How much later than promised a heartbeat may come.
+    pub grace: Nanos,
+    /// How long nodes have after a new leader took over.
+    pub failover_ttl: Nanos,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self {
+            min_ttl: Nanos::from_secs(10),
+            max_per_second: 50,
+            grace: Nanos::from_secs(10),
+            // Nodes of a cluster of a thousand are heard of within 50 s; what ran beside a lost leader waits for this.
+            failover_ttl: Nanos::from_secs(60),
+        }
+    }
+}
+
+impl Pace {
+    /// The same where there are so many nodes that they are heard of more seldom.
+    #[must_use]
+    pub fn of(self, nodes: usize) -> Self {
+        let nodes = i64::try_from(nodes).unwrap_or(i64::MAX);
+        let round = nodes.saturating_mul(1_000_000_000) / i64::from(self.max_per_second.max(1));
+        let all = Nanos(round.saturating_add(self.grace.0));
+        Self { failover_ttl: self.failover_ttl.max(all), ..self }
+    }
+}
+
+/// No busy machine wakes a loop so late.
+const OVERSLEPT: Nanos = Nanos::from_secs(2);
+
+/// The nodes that are heard of, each with the time by which it must be heard again.
+#[derive(Debug)]
+pub struct Heartbeats {
+    pace: Pace,
+    due: BTreeSet<(Timestamp, NodeId)>,
+    nodes: HashMap<NodeId, Timestamp>,
+    seed: Sequence,
+    /// The time of the last tick.
+    ticked: Timestamp,
+}
+
+impl Heartbeats {
+    /// Nobody yet.
+    pub fn new(pace: Pace, seed: u64) -> Self {
+        let seed = Sequence::new(seed);
+        Self { pace, due: BTreeSet::new(), nodes: HashMap::new(), seed, ticked: Timestamp::NEVER }
+    }
+
+    /// A new leader knows this node from the state; it has some time to report.
+    pub fn expect(&mut self, node: NodeId, now: Timestamp) {
+        self.set(node, now.plus(self.pace.failover_ttl));
+    }
+
+    /// The node was heard of. Returns how long it has until it must be heard again: the more nodes, the longer, and
+    /// a little by chance, so that they do not all come at once.
+    pub fn heard(&mut self, node: NodeId, now: Timestamp) -> Nanos {
+        let nodes = i64::try_from(self.nodes.len()).unwrap_or(i64::MAX);
+        let spread =
+            nodes.saturating_mul(1_000_000_000) / i64::from(self.pace.max_per_second.max(1));
+        let base = self.pace.min_ttl.0.max(spread);
+        let chance = i64::from(self.seed.below(1_000_000));
+        let ttl = Nanos(base + base / 1_000_000 * chance);
+        self.set(node, now.plus(ttl).plus(self.pace.grace));
+        ttl
+    }
+
+    /// What became of it when it was missed is not settled: it is missed again after a while, unless it was heard of meanwhile.
+    pub fn expect_within(&mut self, node: NodeId, wait: Nanos, now: Timestamp) {
+        if !self.nodes.contains_key(&node) {
+            self.set(node, now.plus(wait));
+        }
+    }
+
+    /// This server could not hear of anybody, so it knows as little of the nodes as a new leader does.
+    pub fn excuse(&mut self, now: Timestamp) {
+        let nodes: Vec<NodeId> = self.nodes.keys().cloned().collect();
+        for node in nodes {
+            self.expect(node, now);
+        }
+    }
+
+    fn set(&mut self, node: NodeId, at: Timestamp) {
+        if let Some(before) = self.nodes.insert(node.clone(), at) {
+            self.due.remove(&(before, node.clone()));
+        }
+        self.due.insert((at, node));
+    }
+
+    /// The node is not expected any more: it is down already, or gone.
+    pub fn forget(&mut self, node: &NodeId) {
+        if let Some(at) = self.nodes.remove(node) {
+            self.due.remove(&(at, node.clone()));
+        }
+    }
+
+    /// Nodes that were not heard of in time.
+    ///
+    /// When it is called much later than asked for, it was this server that was away: the machine slept, or its clock
+    /// was set. One that was set back would put off all that is due.
+    pub fn tick(&mut self, now: Timestamp) -> Vec<NodeId> {
+        let is_set_back = std::mem::replace(&mut self.ticked, now).since(now) > OVERSLEPT;
+        if is_set_back || self.deadline().is_some_and(|due| now.since(due) > OVERSLEPT) {
+            self.excuse(now);
+        }
+        let mut missed = Vec::new();
+        while let Some((_, node)) = self.due.first().cloned().filter(|(at, _)| *at <= now) {
+            self.forget(&node);
+            missed.push(node);
+        }
+        missed
+    }
+
+    /// When [`Heartbeats::tick`] should be called next.
+    pub fn deadline(&self) -> Option<Timestamp> {
+        self.due.first().map(|(at, _)| *at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1_000_000_000_000);
+
+    #[test]
+    fn a_node_that_is_heard_in_time_is_never_missed() {
+        let mut beats = Heartbeats::new(Pace::default(), 1);
+        let mut now = NOW;
+        for _ in 0..50 {
+            let ttl = beats.heard("a".into(), now);
+            assert!((10..=20).contains(&(ttl.0 / 1_000_000_000)));
+            now = now.plus(ttl);
+            assert!(beats.tick(now).is_empty());
+        }
+        let due = beats.deadline().unwrap();
+        assert_eq!(beats.tick(due), ["a".into()]);
+        assert_eq!(beats.deadline(), None);
+    }
+
+    #[test]
+    fn a_node_is_missed_until_that_is_written() {
+        let mut beats = Heartbeats::new(Pace::default(), 1);
+        beats.heard("a".into(), NOW);
+        let due = beats.deadline().unwrap();
+        assert_eq!(beats.tick(due), ["a".into()]);
+        beats.expect_within("a".into(), Nanos::from_secs(1), due);
+        let due = beats.deadline().unwrap();
+        assert_eq!(beats.tick(due), ["a".into()]);
+        beats.heard("a".into(), due);
+        beats.expect_within("a".into(), Nanos::from_secs(1), due);
+        assert!(beats.tick(due.plus(Nanos::from_secs(2))).is_empty(), "it came back");
+    }
+
+    #[test]
+    fn a_server_that_slept_itself_blames_nobody() {
+        let mut beats = Heartbeats::new(Pace::default(), 1);
+        beats.heard("a".into(), NOW);
+        let woken = beats.deadline().unwrap().plus(Nanos::from_secs(5));
+        assert!(beats.tick(woken).is_empty());
+        let due = beats.deadline().unwrap();
+        assert_eq!(due, woken.plus(Pace::default().failover_ttl));
+        assert_eq!(beats.tick(due), ["a".into()]);
+    }
+
+    #[test]
+    fn a_node_is_not_missed_an_hour_late_when_the_clock_is_set_back() {
+        let mut beats = Heartbeats::new(Pace::default(), 1);
+        let before = NOW.plus(Nanos::from_secs(3600));
+        beats.heard("a".into(), before);
+        assert!(beats.tick(before).is_empty() && beats.tick(NOW).is_empty());
+        assert_eq!(beats.tick(NOW.plus(Pace::default().failover_ttl)), ["a".into()]);
+    }
+
+    #[test]
+    fn nobody_is_missed_by_a_server_that_could_not_hear() {
+        let mut beats = Heartbeats::new(Pace::default(), 1);
+        beats.heard("a".into(), NOW);
+        let due = beats.deadline().unwrap();
+        beats.excuse(due);
+        assert!(beats.tick(due).is_empty());
+        assert_eq!(beats.deadline(), Some(due.plus(Pace::default().failover_ttl)));
+    }
+
+    #[test]
+    fn many_nodes_come_less_often() {
+        let mut beats = Heartbeats::new(Pace::default(), 1);
+        for i in 0..1000 {
+            beats.expect(NodeId::from(i.to_string()), NOW);
+        }
+        assert!(beats.heard("0".into(), NOW) >= Nanos::from_secs(20));
+    }
+}

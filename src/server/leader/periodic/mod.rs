@@ -1,0 +1,173 @@
+//! ◆ When periodic jobs are launched.
+//!
+//! ```text
+//!              ┌──────────── next time after it ◀───────────┐
+//!  registered ─┴─▶ waits ──its time──▶ due ──▶ launched ─────┤
+//!                    │                  └─ a child still runs, and overlap is prohibited: left out
+//!                    └─stopped, purged, disabled──▶ forgotten
+//! ```
+//!
+//! Launches that were missed (no server led, or the clock jumped) are made up for by one.
+
+pub(crate) mod runner;
+
+use std::collections::BTreeMap;
+
+use stead_model::policy::PeriodicConfig;
+use stead_model::{Job, JobKey, JobStatus, Timestamp};
+use stead_state::State;
+
+/// The periodic jobs, and when each is launched next.
+#[derive(Debug, Default)]
+pub struct Periodic {
+    jobs: BTreeMap<JobKey, Waiting>,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    config: PeriodicConfig,
+    next: Timestamp,
+    /// The last time that was due, launched or left out.
+    seen: Timestamp,
+}
+
+impl Periodic {
+    /// Looks at a job again: it may be new, changed, stopped or gone.
+    pub fn look(&mut self, state: &State, key: &JobKey) {
+        let before = self.jobs.remove(key);
+        let Some(job) = state.job(key).filter(|job| is_launched(job)) else { return };
+        let seen = before.map_or(Timestamp::NEVER, |waiting| waiting.seen);
+        let last = state.last_launch(key).max(job.submit_time).max(seen);
+        let Some(config) = &job.periodic else { return };
+        if let Some(next) = config.next_launch(last) {
+            self.jobs.insert(key.clone(), Waiting { config: config.clone(), next, seen });
+        }
+    }
+
+    /// The jobs whose time has come, each with that time. Each is told once.
+    pub fn due(&mut self, now: Timestamp) -> Vec<(JobKey, Timestamp)> {
+        let mut due = Vec::new();
+        self.jobs.retain(|key, waiting| {
+            if waiting.next > now {
+                return true;
+            }
+            let after = waiting.config.next_launch(waiting.next);
+            let missed_more = after.is_some_and(|after| after <= now);
+            waiting.seen = if missed_more { now } else { waiting.next };
+            due.push((key.clone(), waiting.seen));
+            let next = if missed_more { waiting.config.next_launch(now) } else { after };
+            next.inspect(|next| waiting.next = *next).is_some()
+        });
+        due
+    }
+
+    /// When the next job is due.
+    pub fn deadline(&self) -> Option<Timestamp> {
+        self.jobs.values().map(|waiting| waiting.next).min()
+    }
+}
+
+/// Whether the clock launches it.
+fn is_launched(job: &Job) -> bool {
+    job.periodic.as_ref().is_some_and(|periodic| periodic.enabled)
+        && !job.is_stopped()
+        && !job.is_parameterized()
+}
+
+/// Whether another launch of the job has come due since the one at `at`.
+pub fn is_missed(job: &Job, at: Timestamp, now: Timestamp) -> bool {
+    let next = job.periodic.as_ref().and_then(|periodic| periodic.next_launch(at));
+    next.is_some_and(|next| next <= now)
+}
+
+/// Whether a launch must be left out because an earlier one has not ended.
+pub fn overlaps(state: &State, job: &Job) -> bool {
+    job.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap)
+        && state.children(&job.key()).any(|child| child.status != JobStatus::Dead)
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_model::JobType;
+    use stead_state::{Command, Intent, apply};
+
+    use super::*;
+
+    const MINUTE: i64 = 60_000_000_000;
+    /// A time at which a minute begins.
+    const START: i64 = 1_800_000_000_000_000_000;
+
+    fn at(minutes: i64) -> Timestamp {
+        Timestamp(START + minutes * MINUTE)
+    }
+
+    fn register(state: &mut State, job: Job, time: Timestamp) {
+        let intent = Intent::RegisterJob {
+            job: Box::new(job),
+            submission: None,
+            enforce_index: None,
+            eval: None,
+            first_plan: None,
+        };
+        let index = state.index() + 1;
+        apply(state, &Command { time, intent }, index);
+    }
+
+    fn job(specs: &str) -> Job {
+        Job {
+            id: "tick".to_owned(),
+            namespace: "default".to_owned(),
+            kind: JobType::Batch,
+            periodic: Some(PeriodicConfig {
+                enabled: true,
+                specs: vec![specs.to_owned()],
+                spec_type: "cron".to_owned(),
+                prohibit_overlap: true,
+                time_zone: "UTC".to_owned(),
+                ..PeriodicConfig::default()
+            }),
+            ..Job::default()
+        }
+    }
+
+    #[test]
+    fn a_job_is_due_at_each_of_its_times_and_once_for_all_that_were_missed() {
+        let mut state = State::new();
+        register(&mut state, job("* * * * *"), at(0));
+        let key = job("").key();
+        let mut periodic = Periodic::default();
+        periodic.look(&state, &key);
+        assert_eq!(periodic.deadline(), Some(at(1)));
+        assert_eq!(periodic.due(at(0)), []);
+        assert_eq!(periodic.due(at(1)), [(key.clone(), at(1))]);
+        assert_eq!(periodic.due(at(1)), []);
+        assert_eq!(periodic.due(at(9)), [(key.clone(), at(9))]);
+        assert_eq!(periodic.deadline(), Some(at(10)));
+        // A hint that comes before the launch is in the state changes nothing.
+        periodic.look(&state, &key);
+        assert_eq!(periodic.deadline(), Some(at(10)));
+    }
+
+    #[test]
+    fn the_next_leader_goes_on_after_the_last_launch_and_forgets_what_was_stopped() {
+        let mut state = State::new();
+        register(&mut state, job("0 * * * *"), at(0));
+        let child = Job {
+            id: "tick/periodic-1".to_owned(),
+            parent_id: "tick".to_owned(),
+            periodic: None,
+            ..job("")
+        };
+        register(&mut state, child, at(60));
+        let key = job("").key();
+        let mut periodic = Periodic::default();
+        periodic.look(&state, &key);
+        assert_eq!(periodic.deadline(), Some(at(120)));
+        let parent = state.job(&key).cloned().unwrap();
+        assert!(overlaps(&state, &parent), "the child has not ended");
+
+        register(&mut state, Job { stop: true, ..job("0 * * * *") }, at(61));
+        periodic.look(&state, &key);
+        assert_eq!(periodic.deadline(), None);
+    }
+}

@@ -1,0 +1,49 @@
+//! ◇ The loop of periodic jobs: launches those whose time has come, and sleeps until the next.
+
+use stead_model::{JobKey, Timestamp};
+use stead_sys::tasks::Tasks;
+use tokio::sync::mpsc;
+
+use super::{Periodic, is_missed, overlaps};
+use crate::Server;
+use crate::leader::event_loop;
+
+/// Runs the loop. It is told of jobs that may have changed.
+pub(crate) async fn run(server: Server, tasks: Tasks, changed: mpsc::Receiver<JobKey>) {
+    let mut periodic = Periodic::default();
+    let state = server.state();
+    for job in state.jobs().filter(|job| job.periodic.is_some()) {
+        periodic.look(&state, &job.key());
+    }
+    let turn = |changed: Vec<JobKey>, now: Timestamp| {
+        let state = server.state();
+        for key in changed {
+            periodic.look(&state, &key);
+        }
+        for (key, at) in periodic.due(now) {
+            let Some(job) = state.job(&key).cloned() else { continue };
+            if overlaps(&state, &job) {
+                tracing::info!(job = %job.id, "not launched: an earlier launch has not ended");
+                continue;
+            }
+            let (server, stop) = (server.clone(), tasks.stop_token());
+            tasks.spawn("launch", async move {
+                let launch = || async {
+                    let state = server.state();
+                    let is_wanted = state.job(&job.key()).is_some_and(|now| !now.is_stopped());
+                    // While nothing could be written, its next time may have come: that one is launched then.
+                    if !is_wanted || is_missed(&job, at, crate::now()) || overlaps(&state, &job) {
+                        return Ok(());
+                    }
+                    server.launch(&job, at).await.map(drop)
+                };
+                let launched = event_loop::persevere(&stop, launch).await;
+                if let Err(error) = launched {
+                    tracing::warn!(job = %job.id, %error, "periodic job could not be launched");
+                }
+            });
+        }
+        periodic.deadline()
+    };
+    event_loop::drive(changed, tasks.stop_token(), turn).await;
+}

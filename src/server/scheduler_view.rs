@@ -1,0 +1,116 @@
+//! ◇ What a scheduler is given of a snapshot.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use stead_model::usage::NodeUse;
+use stead_model::{
+    AllocId, Allocation, EvalTrigger, Evaluation, Index, Job, JobKey, Node, NodeId, Timestamp,
+};
+use stead_scheduler::{Config, Input, Lookup, NodeSet};
+use stead_state::{State, Table};
+
+/// One thing of a snapshot at a time.
+#[derive(Debug, Clone)]
+pub(crate) struct Snapshot(pub(crate) Arc<State>);
+
+impl Lookup for Snapshot {
+    fn node(&self, id: &NodeId) -> Option<Arc<Node>> {
+        self.0.node(id).cloned()
+    }
+
+    fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse> {
+        self.0.node_use(id)
+    }
+
+    fn alloc(&self, id: &AllocId) -> Option<Arc<Allocation>> {
+        self.0.alloc(id).cloned()
+    }
+
+    fn allocs_on(&self, id: &NodeId) -> Vec<Arc<Allocation>> {
+        self.0.allocs_by_node(id).filter(|alloc| !alloc.is_client_terminal()).cloned().collect()
+    }
+
+    fn job_version(&self, key: &JobKey, version: u64) -> Option<Arc<Job>> {
+        self.0.job_version(key, version).cloned()
+    }
+
+    fn will_roll(&self, key: &JobKey, within: Range<Timestamp>) -> bool {
+        let rolls = |eval: &Arc<Evaluation>| {
+            eval.triggered_by == EvalTrigger::RollingUpdate
+                && !eval.is_terminal()
+                && within.contains(&eval.wait_until)
+        };
+        self.0.evals_by_job(key).any(rolls)
+    }
+}
+
+impl Snapshot {
+    /// Whether there is or was anything of a job.
+    pub(crate) fn knows(&self, key: &JobKey) -> bool {
+        self.0.job(key).is_some()
+            || self.0.evals_by_job(key).next().is_some()
+            || self.0.allocs_by_job(key).next().is_some()
+    }
+
+    /// Everything a decision about `eval`, and `job` as it should be, may depend on.
+    pub(crate) fn input<'a>(
+        &'a self,
+        eval: &'a Evaluation,
+        job: Option<Arc<Job>>,
+        config: &'a Config,
+        nodes: &NodeSets,
+    ) -> Input<'a> {
+        let state = &self.0;
+        let key = eval.job_key();
+        Input {
+            eval,
+            allocs: state.allocs_by_job(&key).cloned().collect(),
+            deployment: state.latest_deployment(&key).cloned(),
+            nodes: nodes.of(state, job.as_deref()),
+            job,
+            config,
+            snapshot_index: state.index(),
+            lookup: self,
+        }
+    }
+}
+
+type SetKey = (String, Vec<String>);
+/// With the index of the nodes' table they were made from.
+type Sets = (Index, HashMap<SetKey, Arc<NodeSet>>);
+
+/// The sets of ready nodes, kept while no node changes.
+#[derive(Debug, Default)]
+pub(crate) struct NodeSets {
+    /// By pool and data centres.
+    sets: Mutex<Sets>,
+}
+
+impl NodeSets {
+    /// Where `job` may run.
+    pub(crate) fn of(&self, state: &State, job: Option<&Job>) -> Arc<NodeSet> {
+        let Some(job) = job else { return Arc::default() };
+        let index = state.table_index(Table::Nodes);
+        let key = (job.node_pool.clone(), job.datacenters.clone());
+        {
+            let mut known = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
+            if known.0 < index {
+                *known = (index, HashMap::new());
+            }
+            if known.0 == index
+                && let Some(set) = known.1.get(&key)
+            {
+                return Arc::clone(set);
+            }
+        }
+        let set = Arc::new(NodeSet::new(state.nodes(), &key.0, &key.1));
+        let mut known = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.0 == index {
+            known.1.insert(key, Arc::clone(&set));
+        }
+        set
+    }
+}

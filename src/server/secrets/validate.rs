@@ -1,0 +1,78 @@
+//! ◆ Which variables there may be. The words are those that clients of Nomad know.
+
+use stead_model::{Items, Nanos, VariableKey};
+
+/// Bytes of all names and values together.
+const MAX_SIZE: usize = 64 * 1024;
+const MAX_PATH: usize = 128;
+
+/// What is wrong with a variable's path.
+pub fn check_path(key: &VariableKey) -> Result<(), String> {
+    let path = key.path.as_ref();
+    let good = |c: char| c.is_ascii_alphanumeric() || "-_~/".contains(c);
+    if !(1..=MAX_PATH).contains(&path.len()) || !path.chars().all(good) {
+        return Err(format!("invalid path \"{path}\""));
+    }
+    let parts: Vec<&str> = path.split('/').collect();
+    match parts.as_slice() {
+        ["nomad", "jobs", ..] | ["nomad", "job-templates", _] => Ok(()),
+        ["nomad", sentinel, ..] if sentinel.starts_with("sentinel") => Ok(()),
+        ["nomad", "job-templates", ..] => Err(format!(
+            "\"{path}\" is reserved: templates of jobs are at \"nomad/job-templates/<name>\""
+        )),
+        ["nomad", ..] => Err(
+            "only paths at \"nomad/jobs\" or \"nomad/job-templates\" and below are valid paths under the top-level \
+             \"nomad\" directory"
+                .to_owned(),
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// What is wrong with what a variable holds.
+pub fn check_items(items: &Items) -> Result<(), String> {
+    let size: usize = items.0.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if size > MAX_SIZE {
+        return Err(format!(
+            "variables are limited to 64KiB in total size, this one has {size} bytes"
+        ));
+    }
+    Ok(())
+}
+
+/// What is wrong with the times of a lock, all of it.
+pub fn check_lock(ttl: Nanos, lock_delay: Nanos) -> Vec<String> {
+    let mut wrong = Vec::new();
+    if !(Nanos::from_secs(10)..=Nanos::from_secs(24 * 3600)).contains(&ttl) {
+        wrong.push("TTL must be between 10 seconds and 24 hours".to_owned());
+    }
+    if lock_delay < Nanos::ZERO {
+        wrong.push("lock delay must be positive".to_owned());
+    }
+    wrong
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_paths_are_for_nomads_own_things() {
+        let check = |path: &str| check_path(&VariableKey::new("default", path));
+        let long = "a".repeat(MAX_PATH);
+        for path in ["a", "a/b~c_d-e/F0", "nomads/x", "nomad/jobs", "nomad/jobs/a/b/c/d", &long] {
+            assert_eq!(check(path), Ok(()), "{path}");
+        }
+        for path in ["", "a b", "a.b", "ä", "nomad", "nomad/other", "nomad/job-templates"] {
+            assert!(check(path).is_err(), "{path}");
+        }
+        assert!(check("nomad/job-templates/a/b").is_err() && check(&(long + "a")).is_err());
+    }
+
+    #[test]
+    fn the_size_is_that_of_names_and_values() {
+        let items = |value: usize| Items([("name".to_owned(), "x".repeat(value))].into());
+        assert_eq!(check_items(&items(MAX_SIZE - 4)), Ok(()));
+        assert!(check_items(&items(MAX_SIZE - 3)).is_err());
+    }
+}

@@ -1,0 +1,198 @@
+//! ◇ Finds out how the machine is. What cannot be found out is left open; nothing is changed but a file that is written and
+//! removed to see how fast the disk is.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use stead_network::port_owner::{self, HeldBy};
+use stead_sys::clock::monotonic;
+use stead_sys::command::command;
+use stead_sys::open_files::OpenFiles;
+
+use super::checks::{Facts, PortUse, dropping};
+use crate::agent;
+use crate::setup::plan::{CONFIG_DIR, DATA};
+
+/// The agent's own, where its configuration says no others: HTTP and RPC.
+const PORTS: [u16; 2] = [4646, 4647];
+const WRITES: usize = 25;
+/// How long a name server may take.
+const PATIENCE: Duration = Duration::from_secs(1);
+const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+/// How the agent's process is called.
+const OWN: &str = "stead";
+
+/// Of the agent that `stead setup` installs, where no configuration is named.
+pub(super) fn look(named: Option<&Path>) -> Facts {
+    let is_root = nix::unistd::geteuid().is_root();
+    let refused = if is_root { stead_network::missing_features() } else { Vec::new() };
+    let usual = Some(Path::new(CONFIG_DIR)).filter(|usual| usual.is_dir());
+    let config = named.or(usual).map(config);
+    let good = config.as_ref().and_then(|config| config.as_ref().ok());
+    let ports = good.map_or(PORTS, |good| good.ports);
+    let disk = data_disk(good.map_or_else(|| Path::new(DATA), |good| &good.data_dir));
+    Facts {
+        is_root,
+        kernel: nix::sys::utsname::uname()
+            .map(|name| name.release().to_string_lossy().into_owned())
+            .unwrap_or_default(),
+        overlayfs: has_overlayfs(),
+        refused: refused
+            .iter()
+            .map(|(name, error)| ((*name).to_owned(), error.to_string()))
+            .collect(),
+        controllers: controllers(),
+        short_of_files: short_of_files(ports),
+        ports: ports.iter().map(|port| (*port, port_use(*port))).collect(),
+        synchronized: synchronized(),
+        // Others than root may not write there, which says nothing of the disk.
+        sync_ms: is_root.then(|| sync_ms(&disk)),
+        space: space(&disk),
+        resolvers: resolvers().into_iter().map(|one| (one.clone(), answers(&one))).collect(),
+        firewalls: firewalls(),
+        firewall_advice: stead_network::firewall_advice(),
+        config: config.map(|config| config.and_then(warnings)),
+    }
+}
+
+fn has_overlayfs() -> bool {
+    let known = fs::read_to_string("/proc/filesystems").unwrap_or_default();
+    let can_load = || succeeds("modprobe", &["--dry-run", "--quiet", "overlay"]);
+    known.lines().any(|line| line.ends_with("\toverlay")) || can_load()
+}
+
+/// Of cgroup v2, and else those of v1 that are enabled.
+fn controllers() -> Vec<String> {
+    let v2 = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers");
+    if let Some(names) = v2.ok().filter(|names| !names.trim().is_empty()) {
+        return names.split_whitespace().map(str::to_owned).collect();
+    }
+    let v1 = fs::read_to_string("/proc/cgroups").unwrap_or_default();
+    let enabled = v1.lines().filter(|line| line.ends_with("\t1"));
+    enabled.filter_map(|line| Some(line.split('\t').next()?.to_owned())).collect()
+}
+
+fn port_use(port: u16) -> PortUse {
+    if TcpListener::bind((LOCAL, port)).is_ok() {
+        return PortUse::Free;
+    }
+    match holder_of(port) {
+        HeldBy::Process(process) if process.name == OWN => PortUse::Own,
+        who => PortUse::Taken(who.to_string()),
+    }
+}
+
+fn holder_of(port: u16) -> HeldBy {
+    port_owner::find(stead_network::types::Protocol::Tcp, LOCAL, port)
+}
+
+fn short_of_files(ports: [u16; 2]) -> Option<(u64, u64)> {
+    let files = ports.into_iter().find_map(|port| match holder_of(port) {
+        HeldBy::Process(process) if process.name == OWN => OpenFiles::of(process.pid).ok(),
+        HeldBy::Process(_) | HeldBy::Unseen => None,
+    });
+    files.filter(|files| files.is_short()).map(|files| (files.count, files.most))
+}
+
+fn synchronized() -> Option<bool> {
+    let asked = command("timedatectl").args(["show", "-p", "NTPSynchronized", "--value"]).output();
+    match String::from_utf8_lossy(&asked.ok()?.stdout).trim() {
+        "yes" => Some(true),
+        "no" => Some(false),
+        _ => None,
+    }
+}
+
+/// The data directory, or what it will be made in.
+fn data_disk(data: &Path) -> PathBuf {
+    data.ancestors().find(|dir| dir.is_dir()).unwrap_or_else(|| Path::new("/")).to_owned()
+}
+
+/// The median, or why nothing can be written there.
+fn sync_ms(dir: &Path) -> Result<f64, String> {
+    let path = dir.join(format!(".stead-doctor-{}", std::process::id()));
+    let failed = |error: std::io::Error| format!("{}: {error}", dir.display());
+    let mut file = File::options().write(true).create_new(true).open(&path).map_err(failed)?;
+    let mut write = || {
+        let begun = monotonic();
+        file.write_all(&[0; 4096]).and_then(|()| file.sync_data()).map_err(failed)?;
+        Ok(begun.elapsed().as_secs_f64() * 1000.0)
+    };
+    let took: Result<Vec<f64>, String> = (0..WRITES).map(|_| write()).collect();
+    fs::remove_file(&path).unwrap_or_default();
+    let mut took = took?;
+    took.sort_by(f64::total_cmp);
+    Ok(took.get(took.len() / 2).copied().unwrap_or_default())
+}
+
+/// Those that are known by name, and else tables that drop what tasks send.
+fn firewalls() -> Vec<String> {
+    let named = ["ufw", "firewalld"].into_iter().filter(|name| is_active(name));
+    let named: Vec<String> = named.map(str::to_owned).collect();
+    if !named.is_empty() {
+        return named;
+    }
+    let listing = command("nft").args(["list", "chains"]).output();
+    listing.map(|listing| dropping(&String::from_utf8_lossy(&listing.stdout))).unwrap_or_default()
+}
+
+/// Whether somebody answers there when asked for the name servers of the root (RFC 1035, section 4.1).
+fn answers(server: &str) -> bool {
+    const QUESTION: [u8; 17] = [0x73, 0x74, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
+    let Ok(ip) = server.parse::<IpAddr>() else { return true };
+    let any: IpAddr =
+        if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let ask = || {
+        let socket = UdpSocket::bind((any, 0))?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.connect((ip, 53))?;
+        // One of the two may get lost.
+        (0..2)
+            .find_map(|_| socket.send(&QUESTION).and_then(|_| socket.recv(&mut [0; 512])).ok())
+            .ok_or_else(|| std::io::Error::other("silence"))
+    };
+    ask().is_ok()
+}
+
+fn space(dir: &Path) -> Option<(u64, u64)> {
+    let stat = nix::sys::statvfs::statvfs(dir).ok()?;
+    let size = stat.fragment_size();
+    Some((stat.blocks_available() * size, stat.blocks() * size))
+}
+
+fn resolvers() -> Vec<String> {
+    let text = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    let mut named = Vec::new();
+    for line in text.lines() {
+        let mut words = line.split_whitespace();
+        if words.next() == Some("nameserver") {
+            named.extend(words.next().map(str::to_owned));
+        }
+    }
+    named
+}
+
+fn is_active(unit: &str) -> bool {
+    succeeds("systemctl", &["is-active", "--quiet", unit])
+}
+
+fn succeeds(program: &str, arguments: &[&str]) -> bool {
+    command(program).args(arguments).output().is_ok_and(|done| done.status.success())
+}
+
+fn config(path: &Path) -> Result<agent::Checked, String> {
+    let options = agent::Options { config: vec![path.to_owned()], ..Default::default() };
+    agent::check(&options).map_err(|error| format!("{error:#}"))
+}
+
+/// What there is to say of a configuration; an error when no agent would start with it here.
+fn warnings(checked: agent::Checked) -> Result<Vec<String>, String> {
+    if checked.obstacles.is_empty() {
+        Ok(checked.warnings)
+    } else {
+        Err(checked.obstacles.join("; "))
+    }
+}

@@ -1,0 +1,13 @@
+//! The error of a request to a node, which the client returns and the HTTP layer renders.
+
+use crate::error::Kind;
+
+/// Failure of a request to a node's API.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct NodeApiError {
+    /// Determines the HTTP status.
+    pub kind: Kind,
+    /// Human-readable message. Nomad's text where clients match on it.
+    pub text: String,
+}

@@ -1,0 +1,157 @@
+//! ◇ Removes trees that somebody hostile has built: of any depth and width, with a fixed number of descriptors, little
+//! memory and no recursion into them.
+//!
+//! Directories are moved up to where the removal began and emptied there in turn, so that nothing is ever opened but what
+//! lies directly below a directory of ours.
+
+use std::ffi::CStr;
+use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use nix::dir::{Dir, Type};
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, open, openat, renameat};
+use nix::sys::stat::Mode;
+use nix::unistd::{UnlinkatFlags, unlinkat};
+
+/// Removes the directory `path` with everything in it, except for what is mounted there: that is an error. One that is
+/// not there is removed already.
+pub fn remove(path: &Path) -> io::Result<()> {
+    let top = match open(path, directory_flags(), Mode::empty()) {
+        Err(Errno::ENOENT) => return Ok(()),
+        opened => opened?,
+    };
+    let mut moved = 0;
+    while sweep(top.as_fd(), |name| dissolve(top.as_fd(), name, &[top.as_fd()], &mut moved))? {}
+    match std::fs::remove_dir(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+fn directory_flags() -> OFlag {
+    OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC
+}
+
+/// Removes the directory `name` of `parent`. What is in its directories goes to the first of `tops` that takes it.
+fn dissolve(
+    parent: BorrowedFd<'_>,
+    name: &CStr,
+    tops: &[BorrowedFd<'_>],
+    moved: &mut u64,
+) -> io::Result<()> {
+    let inside = openat(parent, name, directory_flags(), Mode::empty())?;
+    let inside = inside.as_fd();
+    while sweep(inside, |child| match (move_up(inside, child, tops, moved), tops) {
+        // A subvolume of btrfs begins here, which tasks can make. Its directories can be moved within it only, other
+        // subvolumes anywhere: so this goes no deeper than here.
+        (Err(Errno::EXDEV), [top]) => dissolve(inside, child, &[*top, inside], moved),
+        (done, _) => Ok(done?),
+    })? {
+        // Mostly one sweep was enough, and to try costs less than to look.
+        if is_removed(parent, name)? {
+            return Ok(());
+        }
+    }
+    Ok(unlinkat(parent, name, UnlinkatFlags::RemoveDir)?)
+}
+
+fn move_up(
+    from: BorrowedFd<'_>,
+    name: &CStr,
+    tops: &[BorrowedFd<'_>],
+    moved: &mut u64,
+) -> nix::Result<()> {
+    let mut done = Err(Errno::EXDEV);
+    for top in tops {
+        done = loop {
+            *moved += 1;
+            match renameat(from, name, top, format!(".moved-{moved}").as_str()) {
+                // The name is taken, by the tree's own doing: the next number is as good.
+                Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR | Errno::EISDIR) => {}
+                done => break done,
+            }
+        };
+        if done != Err(Errno::EXDEV) {
+            break;
+        }
+    }
+    done
+}
+
+/// Removes what is in a directory, but for directories that are not empty: those are given to `full`. Whether there was
+/// anything; there may be more.
+fn sweep(
+    directory: BorrowedFd<'_>,
+    mut full: impl FnMut(&CStr) -> io::Result<()>,
+) -> io::Result<bool> {
+    let mut found = false;
+    let listed: OwnedFd = openat(directory, ".", directory_flags(), Mode::empty())?;
+    for entry in Dir::from_fd(listed)?.iter() {
+        let entry = entry?;
+        let name = entry.file_name();
+        if matches!(name.to_bytes(), b"." | b"..") {
+            continue;
+        }
+        found = true;
+        let is_directory = entry.file_type() == Some(Type::Directory);
+        if (is_directory || !is_unlinked(directory, name)?) && !is_removed(directory, name)? {
+            full(name)?;
+        }
+    }
+    Ok(found)
+}
+
+/// Whether `name` is gone; false when it is a directory.
+fn is_unlinked(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
+    match unlinkat(parent, name, UnlinkatFlags::NoRemoveDir) {
+        Ok(()) | Err(Errno::ENOENT) => Ok(true),
+        Err(Errno::EISDIR) => Ok(false),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+/// Whether the directory `name` is gone; false when something is in it.
+fn is_removed(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
+    match unlinkat(parent, name, UnlinkatFlags::RemoveDir) {
+        Ok(()) | Err(Errno::ENOENT) => Ok(true),
+        Err(Errno::ENOTEMPTY | Errno::EEXIST) => Ok(false),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use stead_testkit::deep_tree;
+
+    use super::*;
+
+    #[test]
+    fn a_tree_of_any_depth_is_removed() {
+        let dir = deep_tree::tmpfs_dir();
+        let (top, outside) = (dir.path().join("top"), dir.path().join("outside"));
+        fs::create_dir_all(top.join("empty")).unwrap();
+        fs::create_dir(&outside).unwrap();
+        fs::write(outside.join("file"), "x").unwrap();
+        fs::write(top.join(".moved-2"), "x").unwrap();
+        symlink(&outside, top.join("link")).unwrap();
+        deep_tree::create(&top);
+        remove(&top).unwrap();
+        assert!(!top.exists() && outside.join("file").exists());
+        remove(&top).unwrap();
+    }
+
+    #[test]
+    fn a_link_in_place_of_the_directory_is_not_followed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (link, outside) = (dir.path().join("link"), dir.path().join("outside"));
+        fs::create_dir_all(outside.join("kept")).unwrap();
+        symlink(&outside, &link).unwrap();
+        remove(&link).unwrap_err();
+        assert!(outside.join("kept").exists());
+    }
+}

@@ -1,0 +1,78 @@
+//! ◆ The task's environment and files.
+
+use super::{Call, Function, Outcome, check_length, fixed, made, open};
+use crate::dependency::{Dependency, Standing};
+use crate::go::Type::{Any, Text};
+use crate::go::Value;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    fixed(&["env"], &[Text], |call| made(variable(call)?.unwrap_or_default())),
+    fixed(&["mustEnv"], &[Text], |call| match variable(call)? {
+        Some(value) if !value.is_empty() => made(value),
+        _ => Err(format!("required environment variable {} is empty", call.text(0)?)),
+    }),
+    fixed(&["envOrDefault"], &[Text, Text], |call| match variable(call)? {
+        Some(value) => made(value),
+        None => Ok(call.value(1).clone()),
+    }),
+    fixed(&["file"], &[Text], file),
+    open(&["plugin"], &[], Any, |_| Err("no agent offers this function".to_owned())),
+    open(&["writeToFile"], &[Text, Text, Text, Text], Text, write_to_file),
+];
+
+/// Files that a template may write beside its own.
+const SIDE_FILES: usize = 100;
+
+fn variable(call: &mut Call<'_, '_>) -> Result<Option<String>, String> {
+    call.functions.reads.note(Dependency::Environment, Standing::Known);
+    Ok(call.functions.known.environment(call.text(0)?))
+}
+
+fn file(call: &mut Call<'_, '_>) -> Outcome {
+    let path = call.text(0)?;
+    if path.is_empty() {
+        return made("");
+    }
+    let answer = call.functions.known.file(path);
+    let content = call.functions.read(Dependency::File(path.to_owned()), answer)?;
+    content.map_or_else(|| Ok(Value::text("")), made)
+}
+
+/// Path, user, group, permissions, perhaps `append` and `newline`, and last what is written. It is written when the rendering
+/// counts, so `append` adds to what the same rendering wrote there.
+fn write_to_file(call: &mut Call<'_, '_>) -> Outcome {
+    let (path, user, group, mode) = (call.text(0)?, call.text(1)?, call.text(2)?, call.text(3)?);
+    let last = call.values.len().checked_sub(1).filter(|last| *last >= 4);
+    let Some(last) = last else {
+        return Err("it wants what to write as its last argument".to_owned());
+    };
+    let (mut appends, mut ends) = (false, false);
+    for at in 4..last {
+        for flag in call.text(at)?.split(',').map(str::trim).filter(|flag| !flag.is_empty()) {
+            match flag {
+                "append" => appends = true,
+                "newline" => ends = true,
+                odd => return Err(format!("\"{odd}\" is neither \"append\" nor \"newline\"")),
+            }
+        }
+    }
+    let mode = match mode {
+        "" => 0o644,
+        text => u32::from_str_radix(text, 8)
+            .map_err(|_| format!("\"{text}\" are no permissions such as \"0644\""))?,
+    };
+    let content = call.bytes(last);
+    let files = &mut call.functions.files;
+    let known = files.iter().position(|file| file.path == path);
+    let mut file = known.map(|at| files.remove(at)).filter(|_| appends).unwrap_or_default();
+    if files.len() >= SIDE_FILES {
+        return Err(format!("it writes more than {SIDE_FILES} files"));
+    }
+    (file.path, file.mode) = (path.to_owned(), mode);
+    file.owner = (user.to_owned(), group.to_owned());
+    check_length(file.content.len().saturating_add(content.len()))?;
+    file.content.extend_from_slice(content);
+    file.content.extend(ends.then_some(b'\n'));
+    files.push(file);
+    Ok(Value::text(""))
+}

@@ -1,0 +1,109 @@
+//! ◆ Regular expressions, with Go's meaning of `\d`, `\w`, `\s` and `\b`: ASCII only.
+
+use regex::{Regex, RegexBuilder};
+
+use super::{Call, Function, Outcome, fixed, made};
+use crate::go::Type::Text;
+use crate::go::Value;
+
+/// Largest expression in memory, in bytes.
+const MAX_SIZE: usize = 2 << 20;
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    fixed(&["regexMatch"], &[Text, Text], |call| {
+        Ok(Value::Bool(compile(call)?.is_match(call.text(1)?)))
+    }),
+    fixed(&["regexReplaceAll"], &[Text, Text, Text], |call| {
+        let (pattern, with, text) = (compile(call)?, call.text(1)?, call.text(2)?);
+        replace(&pattern, text, with)
+    }),
+];
+
+/// Steps that it costs to read an expression for the first time.
+const READING: usize = 10_000;
+/// So many are remembered.
+const REMEMBERED: usize = 64;
+
+/// The expression that the first argument is. It is paid for with the text that it will be looked for in.
+pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Regex, String> {
+    let pattern = call.text(0)?;
+    let text: usize = (1..call.values.len()).map(|at| call.bytes(at).len()).sum();
+    call.fuel.spend(200 + pattern.len().saturating_mul(text) / 256)?;
+    // Templates ask the same of each item of a list.
+    if let Some(known) = call.functions.patterns.get(pattern) {
+        return Ok(known.clone());
+    }
+    call.fuel.spend(READING)?;
+    let read = read(pattern)?;
+    if call.functions.patterns.len() < REMEMBERED {
+        call.functions.patterns.insert(pattern.to_owned(), read.clone());
+    }
+    Ok(read)
+}
+
+/// An expression of Go's.
+pub(super) fn read(pattern: &str) -> Result<Regex, String> {
+    RegexBuilder::new(&translate(pattern)?).size_limit(MAX_SIZE).build().map_err(|error| {
+        let why = error.to_string();
+        format!("error parsing regexp: {}", why.lines().last().unwrap_or("it is wrong"))
+    })
+}
+
+/// Every match replaced; `$1` and `${name}` stand for groups.
+pub(super) fn replace(pattern: &Regex, text: &str, with: &str) -> Outcome {
+    // Long replacements of many matches are refused before they are made.
+    let matches = if with.len() > 16 { pattern.find_iter(text).count() } else { 1 };
+    super::check_length(matches.saturating_mul(with.len()))?;
+    made(pattern.replace_all(text, with).as_bytes())
+}
+
+/// A pattern of Go's as this library reads it.
+fn translate(pattern: &str) -> Result<String, String> {
+    let mut out = String::with_capacity(pattern.len());
+    let mut chars = pattern.chars().peekable();
+    let mut in_class = false;
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => match chars.next() {
+                Some('d') => out.push_str("[0-9]"),
+                Some('D') => out.push_str("[^0-9]"),
+                Some('w') => out.push_str("[0-9A-Za-z_]"),
+                Some('W') => out.push_str("[^0-9A-Za-z_]"),
+                Some('s') => out.push_str("[\\t\\n\\f\\r ]"),
+                Some('S') => out.push_str("[^\\t\\n\\f\\r ]"),
+                Some('b') if !in_class => out.push_str("(?-u:\\b)"),
+                Some('B') if !in_class => out.push_str("(?-u:\\B)"),
+                escaped => out.extend(['\\'].into_iter().chain(escaped)),
+            },
+            '[' if in_class && chars.peek() != Some(&':') => out.push_str("\\["),
+            '[' => {
+                in_class = true;
+                out.push(c);
+                out.extend(chars.next_if_eq(&'^'));
+                // A bracket that comes first stands for itself.
+                if chars.next_if_eq(&']').is_some() {
+                    out.push_str("\\]");
+                }
+            }
+            ':' if in_class && chars.peek() == Some(&']') && out.contains("[:") => {
+                out.push(c);
+                out.extend(chars.next());
+            }
+            ']' => {
+                in_class = false;
+                out.push(c);
+            }
+            '{' if !in_class => {
+                out.push(c);
+                let counts = chars.clone().take_while(|c| c.is_ascii_digit() || *c == ',');
+                let counts: String = counts.collect();
+                if counts.split(',').any(|count| count.parse::<u64>().is_ok_and(|n| n > 1000)) {
+                    return Err("error parsing regexp: invalid repeat count".to_owned());
+                }
+            }
+            '&' | '~' | '-' if in_class && chars.peek() == Some(&c) => out.extend(['\\', c]),
+            _ => out.push(c),
+        }
+    }
+    Ok(out)
+}

@@ -1,0 +1,55 @@
+//! ◆ Regular expressions.
+
+use super::super::regex::{compile, replace};
+use super::super::{Call, Function, Outcome, few, fixed, made};
+use crate::go::Type::{self, Int, Text};
+use crate::go::Value;
+
+const TWO: &[Type] = &[Text, Text];
+const THREE: &[Type] = &[Text, Text, Text];
+
+pub(in crate::function) const FUNCTIONS: &[Function] = &[
+    fixed(&["regexMatch"], TWO, |call| {
+        let pattern = compile(call).ok();
+        let text = call.text(1)?;
+        Ok(Value::Bool(pattern.is_some_and(|pattern| pattern.is_match(text))))
+    }),
+    fixed(&["mustRegexMatch"], TWO, |call| Ok(Value::Bool(compile(call)?.is_match(call.text(1)?)))),
+    fixed(&["regexFind", "mustRegexFind"], TWO, |call| {
+        let pattern = compile(call)?;
+        made(pattern.find(call.text(1)?).map_or("", |found| found.as_str()))
+    }),
+    fixed(&["regexFindAll", "mustRegexFindAll"], &[Text, Text, Int], |call| {
+        let pattern = compile(call)?;
+        let found = pattern.find_iter(call.text(1)?).take(count(call));
+        Ok(Value::texts(few(found.map(|found| found.as_str()))?))
+    }),
+    fixed(&["regexReplaceAll", "mustRegexReplaceAll"], THREE, |call| {
+        replace(&compile(call)?, call.text(1)?, call.text(2)?)
+    }),
+    fixed(&["regexReplaceAllLiteral", "mustRegexReplaceAllLiteral"], THREE, |call| {
+        replace(&compile(call)?, call.text(1)?, &call.text(2)?.replace('$', "$$"))
+    }),
+    fixed(&["regexSplit", "mustRegexSplit"], &[Text, Text, Int], split),
+    fixed(&["regexQuoteMeta"], &[Text], |call| {
+        let quote = |c: char| {
+            let is_special = "\\.+*?()|[]{}^$".contains(c);
+            is_special.then_some('\\').into_iter().chain([c])
+        };
+        made(call.text(0)?.chars().flat_map(quote).collect::<String>())
+    }),
+];
+
+/// How many are asked for; below zero means all.
+fn count(call: &Call<'_, '_>) -> usize {
+    usize::try_from(call.whole(2)).unwrap_or(usize::MAX)
+}
+
+fn split(call: &mut Call<'_, '_>) -> Outcome {
+    let pattern = compile(call)?;
+    let text = call.text(1)?;
+    Ok(Value::texts(match count(call) {
+        usize::MAX => few(pattern.split(text))?,
+        count => few(pattern.splitn(text, count))?,
+    }))
+}

@@ -1,0 +1,170 @@
+//! ◆ Points in time, in the layouts that Go writes them by: an example of the time 2006-01-02 15:04:05.
+
+mod layout;
+mod read;
+
+use jiff::Span;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use layout::{DAYS, Field, MONTHS, piece};
+use stead_model::time::Timestamp;
+
+use super::{Function, Outcome, made, open};
+use crate::go::Type::Text;
+use crate::go::{Object, Value};
+
+pub(super) const FUNCTIONS: &[Function] = &[open(&["timestamp"], &[], Text, |call| {
+    let now = Moment::of(call.functions.now());
+    match call.values {
+        [] => made(now.format("2006-01-02T15:04:05Z07:00")),
+        [_] if call.text(0)? == "unix" => made(now.unix().to_string()),
+        [_] => made(now.format(call.text(0)?)),
+        _ => Err("expected at most one argument".to_owned()),
+    }
+})];
+
+/// A point in time as somebody somewhere reads it.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Moment {
+    clock: DateTime,
+    offset: Offset,
+}
+
+impl Moment {
+    /// A time in UTC. "Never" is Go's zero time, the first of January of the year one.
+    pub(super) fn of(time: Timestamp) -> Self {
+        let zero = DateTime::constant(1, 1, 1, 0, 0, 0, 0);
+        let known = jiff::Timestamp::from_nanosecond(i128::from(time.0)).ok();
+        let clock = known.filter(|_| !time.is_never()).map(|at| Offset::UTC.to_datetime(at));
+        Self { clock: clock.unwrap_or(zero), offset: Offset::UTC }
+    }
+
+    /// Seconds since 1970.
+    pub(super) fn unix(&self) -> i64 {
+        self.offset.to_timestamp(self.clock).map_or(0, jiff::Timestamp::as_second)
+    }
+
+    /// Nanoseconds from this to another time.
+    pub(super) fn until(&self, other: &Self) -> i64 {
+        let nanos = |moment: &Self| {
+            moment.offset.to_timestamp(moment.clock).map_or(0, jiff::Timestamp::as_nanosecond)
+        };
+        let between = nanos(other) - nanos(self);
+        i64::try_from(between).unwrap_or(if between < 0 { i64::MIN } else { i64::MAX })
+    }
+
+    /// This and so many nanoseconds.
+    pub(super) fn plus(&self, nanos: i64) -> Result<Self, String> {
+        let clock = self.clock.checked_add(Span::new().nanoseconds(nanos));
+        let clock = clock.map_err(|_| "the time is out of range".to_owned())?;
+        Ok(Self { clock, ..*self })
+    }
+
+    /// It in a layout.
+    pub(super) fn format(&self, layout: &str) -> String {
+        let mut out = String::new();
+        let mut rest = layout;
+        while let Some(first) = rest.chars().next() {
+            let length = if let Some((field, length)) = piece(rest) {
+                out.push_str(&self.field(field));
+                length
+            } else {
+                out.push(first);
+                first.len_utf8()
+            };
+            rest = &rest[length..];
+        }
+        out
+    }
+
+    fn field(&self, field: Field) -> String {
+        let clock = &self.clock;
+        let name = |names: &[&str], at: i8| {
+            usize::try_from(at).ok().and_then(|at| names.get(at)).copied().unwrap_or("").to_owned()
+        };
+        let short = |name: String| name.get(..3).unwrap_or("").to_owned();
+        let month = || name(&MONTHS, clock.month() - 1);
+        let day = || name(&DAYS, clock.weekday().to_sunday_zero_offset());
+        match field {
+            Field::Year => format!("{:04}", clock.year()),
+            Field::ShortYear => format!("{:02}", clock.year().rem_euclid(100)),
+            Field::Month(width) => width.write(clock.month()),
+            Field::MonthName => month(),
+            Field::ShortMonthName => short(month()),
+            Field::Day(width) => width.write(clock.day()),
+            Field::YearDay(width) => width.write(clock.day_of_year()),
+            Field::DayName => day(),
+            Field::ShortDayName => short(day()),
+            Field::Hour => format!("{:02}", clock.hour()),
+            Field::Hour12(width) => width.write((clock.hour() + 11) % 12 + 1),
+            Field::Minute(width) => width.write(clock.minute()),
+            Field::Second(width) => width.write(clock.second()),
+            Field::Half(am, pm) => if clock.hour() < 12 { am } else { pm }.to_owned(),
+            Field::Zone if self.offset == Offset::UTC => "UTC".to_owned(),
+            Field::Zone => self.zone((self.offset.seconds() % 3600 != 0).then_some("")),
+            Field::Offset { zulu: true, .. } if self.offset == Offset::UTC => "Z".to_owned(),
+            Field::Offset { minutes, .. } => self.zone(minutes),
+            Field::Fraction(point, count, drops) => {
+                let digits = format!("{:09}", clock.subsec_nanosecond());
+                let digits = format!("{digits}{}", "0".repeat(count.saturating_sub(9)));
+                let digits = digits[..count].to_owned();
+                let digits = if drops { digits.trim_end_matches('0') } else { &digits };
+                if digits.is_empty() { String::new() } else { format!("{point}{digits}") }
+            }
+        }
+    }
+
+    /// Hours from Greenwich, and minutes after what stands between them.
+    fn zone(&self, minutes: Option<&str>) -> String {
+        let seconds = self.offset.seconds();
+        let sign = if seconds < 0 { '-' } else { '+' };
+        let (hours, rest) = (seconds.abs() / 3600, seconds.abs() / 60 % 60);
+        let minutes = minutes.map(|between| format!("{between}{rest:02}")).unwrap_or_default();
+        format!("{sign}{hours:02}{minutes}")
+    }
+}
+
+impl Object for Moment {
+    fn type_name(&self) -> &'static str {
+        "time.Time"
+    }
+
+    fn member(&self, name: &str, arguments: &[Value]) -> Option<Outcome> {
+        let clock = &self.clock;
+        let number = match name {
+            "Year" => i64::from(clock.year()),
+            "Day" => i64::from(clock.day()),
+            "YearDay" => i64::from(clock.day_of_year()),
+            "Hour" => i64::from(clock.hour()),
+            "Minute" => i64::from(clock.minute()),
+            "Second" => i64::from(clock.second()),
+            "Nanosecond" => i64::from(clock.subsec_nanosecond()),
+            "Unix" => return Some(Ok(Value::Int64(self.unix()))),
+            "Month" => return Some(made(self.format("January"))),
+            "Weekday" => return Some(made(self.format("Monday"))),
+            "String" => return Some(made(self.text().unwrap_or_default())),
+            "Time" => return Some(Ok(Value::object(*self))),
+            "UTC" => {
+                let at = self.offset.to_timestamp(self.clock).map(|at| Offset::UTC.to_datetime(at));
+                let clock = at.map_err(|_| "the time is out of range".to_owned());
+                return Some(clock.map(|clock| Value::object(Self { clock, offset: Offset::UTC })));
+            }
+            "Format" => {
+                return Some(match arguments {
+                    [Value::Text(layout)] => made(self.format(&String::from_utf8_lossy(layout))),
+                    _ => Err("Format takes a layout".to_owned()),
+                });
+            }
+            _ => return None,
+        };
+        Some(Ok(Value::Int(number)))
+    }
+
+    fn text(&self) -> Option<String> {
+        Some(self.format("2006-01-02 15:04:05.999999999 -0700 MST"))
+    }
+
+    fn json(&self) -> Option<Value> {
+        Some(Value::text(self.format("2006-01-02T15:04:05.999999999Z07:00")))
+    }
+}

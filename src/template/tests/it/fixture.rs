@@ -1,0 +1,128 @@
+//! A world to render templates from: what a recorded case says that there is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value as Json;
+use stead_model::{Items, ServiceRegistration, Timestamp, Variable, VariableKey, VariableMetadata};
+use stead_template::data_source::InterfaceAddress;
+use stead_template::{Answer, Known, Place, Settings};
+
+/// What is there. What nobody has set is not known yet.
+#[derive(Default)]
+pub(crate) struct World {
+    pub environment: BTreeMap<String, String>,
+    pub files: BTreeMap<String, Vec<u8>>,
+    pub services: Option<BTreeMap<String, Vec<ServiceRegistration>>>,
+    pub names: Option<BTreeMap<String, BTreeSet<String>>>,
+    pub variables: Option<Vec<Variable>>,
+    /// Whether services and variables that are not there are known not to be.
+    pub is_complete: bool,
+}
+
+/// Settings without a clock and without a secret.
+pub(crate) fn usual() -> Settings {
+    Settings::new(Timestamp::NEVER, [0; 32])
+}
+
+fn text(json: &Json) -> String {
+    json.as_str().unwrap_or_default().to_owned()
+}
+
+/// Texts by their names.
+pub(crate) fn texts(json: &Json) -> BTreeMap<String, String> {
+    json.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value))).collect()
+}
+
+/// A service as Nomad's API or consul-template writes it.
+pub(crate) fn service(json: &Json) -> ServiceRegistration {
+    let or = |a: &str, b: &str| text(if json[a].is_null() { &json[b] } else { &json[a] });
+    ServiceRegistration {
+        id: text(&json["ID"]),
+        service_name: or("ServiceName", "Name"),
+        namespace: text(&json["Namespace"]),
+        node_id: or("NodeID", "Node").into(),
+        address: text(&json["Address"]),
+        port: u16::try_from(json["Port"].as_u64().unwrap()).unwrap(),
+        datacenter: text(&json["Datacenter"]),
+        tags: json["Tags"].as_array().into_iter().flatten().map(text).collect(),
+        job_id: text(&json["JobID"]),
+        alloc_id: text(&json["AllocID"]).into(),
+        ..ServiceRegistration::default()
+    }
+}
+
+/// A variable as Nomad's API writes it.
+pub(crate) fn variable(json: &Json) -> Variable {
+    let number = |name: &str| json[name].as_u64().unwrap_or_default();
+    let time = |name: &str| Timestamp(json[name].as_i64().unwrap_or_default());
+    let metadata = VariableMetadata {
+        key: VariableKey::new(text(&json["Namespace"]), text(&json["Path"])),
+        create_time: time("CreateTime"),
+        modify_time: time("ModifyTime"),
+        create_index: number("CreateIndex"),
+        modify_index: number("ModifyIndex"),
+        lock: None,
+    };
+    Variable { metadata, items: Items(texts(&json["Items"])) }
+}
+
+impl World {
+    fn answer<T>(&self, found: Option<T>, none: T) -> Answer<T> {
+        match found {
+            Some(found) => Answer::Known(found),
+            None if self.is_complete => Answer::Known(none),
+            None => Answer::NotYet,
+        }
+    }
+}
+
+impl Known for World {
+    fn environment(&self, name: &str) -> Option<String> {
+        self.environment.get(name).cloned()
+    }
+
+    fn addresses(&self) -> Answer<Vec<InterfaceAddress>> {
+        Answer::Known(vec![InterfaceAddress {
+            interface: "lo".to_owned(),
+            address: [127, 0, 0, 1].into(),
+            prefix: 8,
+            flags: vec!["up", "loopback"],
+            is_default: false,
+        }])
+    }
+
+    fn file(&self, path: &str) -> Answer<Vec<u8>> {
+        match self.files.get(path) {
+            Some(content) => Answer::Known(content.clone()),
+            None => Answer::Failed("no such file".to_owned()),
+        }
+    }
+
+    fn service(&self, name: &str, region: Option<&str>) -> Answer<Vec<ServiceRegistration>> {
+        let here = region.is_none_or(|region| region == "global");
+        let services = self.services.as_ref().filter(|_| here);
+        self.answer(services.and_then(|services| services.get(name)).cloned(), Vec::new())
+    }
+
+    fn services(&self, _: Option<&str>) -> Answer<BTreeMap<String, BTreeSet<String>>> {
+        self.answer(self.names.clone(), BTreeMap::new())
+    }
+
+    fn variable(&self, place: &Place) -> Answer<Option<Variable>> {
+        let key = VariableKey::new(place.namespace.as_str(), place.path.as_str());
+        let is_it = |one: &&Variable| one.metadata.key == key;
+        let found = self.variables.as_ref().and_then(|all| all.iter().find(is_it)).cloned();
+        self.answer(found.map(Some), None)
+    }
+
+    fn variables(&self, prefix: &Place) -> Answer<Vec<VariableMetadata>> {
+        let is_in = |one: &&VariableMetadata| {
+            one.key.path.starts_with(&prefix.path)
+                && ["*", &one.key.namespace].contains(&prefix.namespace.as_str())
+        };
+        let found = |all: &Vec<Variable>| {
+            all.iter().map(|one| &one.metadata).filter(is_in).cloned().collect()
+        };
+        self.answer(self.variables.as_ref().map(found), Vec::new())
+    }
+}

@@ -1,0 +1,154 @@
+//! What templates may call: `consul_template.json` and `nomad_functions.json`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value as Json, json};
+use stead_model::{ServiceRegistration, Timestamp};
+use stead_template::{Settings, environment, render};
+use stead_testkit::{Report, conformance};
+
+use super::fixture::{World, service, texts, usual, variable};
+
+fn list<T>(json: &Json, of: impl Fn(&Json) -> T) -> Vec<T> {
+    json.as_array().into_iter().flatten().map(of).collect()
+}
+
+/// What a template gave beside what it should have given, if they differ.
+fn difference(case: &Json, given: &Result<Vec<u8>, String>) -> Option<String> {
+    let wanted = match (case["out"].as_str(), case["out_base64"].as_str()) {
+        (Some(text), _) => Some(text.as_bytes().to_vec()),
+        (_, Some(text)) => Some(BASE64_STANDARD.decode(text).unwrap()),
+        _ => None,
+    };
+    let shown = |bytes: &Vec<u8>| String::from_utf8_lossy(bytes).into_owned();
+    (given.as_ref().ok() != wanted.as_ref()).then(|| {
+        let wanted = wanted.as_ref().map(shown).ok_or_else(|| &case["error"]);
+        let given = given.as_ref().map(shown);
+        format!("{}\n    ours:   {given:?}\n    theirs: {wanted:?}", case["template"])
+    })
+}
+
+#[test]
+fn functions_give_what_consul_template_gives() {
+    let Some(folder) = conformance() else { return };
+    let text = fs::read_to_string(folder.join("oracle/consul_template.json")).unwrap();
+    let table: Json = serde_json::from_str(&text).unwrap();
+    let mut report = Report::new("consul_template", include_str!("differences.txt"));
+    for case in table["cases"].as_array().unwrap() {
+        let state = &case["state"];
+        let services = state["nomad_service"].as_object().map(|services| {
+            let all = services.iter().map(|(name, all)| (name.clone(), list(all, service)));
+            all.collect::<BTreeMap<_, _>>()
+        });
+        // The recorder named the services that have instances, each with the tags of its first.
+        let names = services.as_ref().map(|services| {
+            let named = services.iter().filter(|(name, _)| !name.contains('.'));
+            let tags = |all: &Vec<ServiceRegistration>| {
+                Some(all.first()?.tags.iter().cloned().collect::<BTreeSet<_>>())
+            };
+            named.filter_map(|(name, all)| Some((name.clone(), tags(all)?))).collect()
+        });
+        let variables =
+            state["nomad_vars"].as_array().map(|all| all.iter().map(variable).collect());
+        let environment = texts(&state["env"]);
+        // Where it had variables, it knew that others do not exist.
+        let is_complete = state["nomad_vars"].is_array();
+        let world =
+            World { environment, services, names, variables, is_complete, ..World::default() };
+        let mut settings = Settings {
+            error_on_missing_key: case["options"] == json!(["missingkey=error"]),
+            ..usual()
+        };
+        if case["denylist"].is_array() {
+            settings.denied = list(&case["denylist"], |name| name.as_str().unwrap().to_owned());
+        }
+        if let Some(now) = state["now"].as_str() {
+            settings.now = Timestamp::parse_rfc3339(now).unwrap();
+        }
+        let rendering = render("", case["template"].as_str().unwrap(), &settings, &world);
+        let given = rendering.output.map_err(|error| error.to_string());
+        let waits = rendering.reads.awaited().count();
+        let problem = difference(case, &given).or_else(|| {
+            let wanted = case["missing"].as_array().map_or(0, Vec::len);
+            (given.is_ok() && waits != wanted)
+                .then(|| format!("{} waits for {waits}, not {wanted}", case["template"]))
+        });
+        report.add(case["name"].as_str().unwrap(), problem);
+    }
+    report.finish();
+}
+
+#[test]
+fn templates_give_what_nomad_gives() {
+    let Some(folder) = conformance() else { return };
+    let text = fs::read_to_string(folder.join("oracle/nomad_functions.json")).unwrap();
+    let table: Json = serde_json::from_str(&text).unwrap();
+    let notes = &table["notes"];
+    let services = notes["services"].as_object().unwrap();
+    let services: BTreeMap<_, _> =
+        services.iter().map(|(name, all)| (name.clone(), list(all, service))).collect();
+    let names = services.iter().map(|(name, all)| {
+        let tags: BTreeSet<String> = all.iter().flat_map(|one| one.tags.clone()).collect();
+        (name.clone(), tags)
+    });
+    let variables = notes["variables"].as_object().unwrap().iter().map(|(path, items)| {
+        variable(&json!({ "Path": path, "Namespace": "default", "Items": items }))
+    });
+    let environment = [
+        ("NOMAD_ALLOC_ID", notes["render_alloc"].as_str().unwrap()),
+        ("NOMAD_JOB_NAME", "oracle-render"),
+        ("NOMAD_JOB_ID", "oracle-render"),
+        ("NOMAD_GROUP_NAME", "g"),
+        ("NOMAD_TASK_NAME", "t"),
+        ("NOMAD_ALLOC_INDEX", "0"),
+        ("NOMAD_ALLOC_NAME", "oracle-render.g[0]"),
+        ("NOMAD_NAMESPACE", "default"),
+        ("NOMAD_REGION", "global"),
+        ("NOMAD_DC", "dc1"),
+        ("NOMAD_META_color", "red"),
+        ("NOMAD_META_COLOR", "red"),
+        ("FROM_ENV", "e"),
+        ("INTERP", "t-x"),
+    ];
+    let world = World {
+        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        names: Some(names.collect()),
+        services: Some(services),
+        variables: Some(variables.collect()),
+        is_complete: true,
+        ..World::default()
+    };
+    let mut report = Report::new("nomad_functions", include_str!("differences.txt"));
+    for case in table["cases"].as_array().unwrap() {
+        let template = case["template"].as_str().unwrap_or_default();
+        let given = || {
+            let output = render("", template, &usual(), &world).output;
+            output.map_err(|error| error.to_string())
+        };
+        let problem = match case["kind"].as_str().unwrap() {
+            "render" => difference(case, &given()),
+            "env" => {
+                let read = environment::parse(&String::from_utf8(given().unwrap()).unwrap());
+                let read = read.map(|all| {
+                    let mut variables =
+                        BTreeMap::from([("FROM_ENV", "block"), ("NOMAD_TASK_NAME", "t")])
+                            .into_iter()
+                            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                            .collect::<BTreeMap<_, _>>();
+                    variables.extend(all);
+                    variables
+                });
+                let wanted = case["env"].is_object().then(|| texts(&case["env"]));
+                (read.as_ref().ok() != wanted.as_ref())
+                    .then(|| format!("{template:?}\n    ours:   {read:?}\n    theirs: {wanted:?}"))
+            }
+            // Tasks and their events are not decided here.
+            _ => continue,
+        };
+        report.add(case["name"].as_str().unwrap(), problem);
+    }
+    report.finish();
+}

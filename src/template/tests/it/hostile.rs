@@ -1,0 +1,396 @@
+//! No template makes the engine panic, hang or eat the machine.
+
+use proptest::prelude::*;
+use stead_sys::clock;
+use stead_template::go::Limits;
+use stead_template::{Settings, render};
+
+use super::fixture::{World, usual};
+
+/// Runs a template that may take fewer steps than usual, so that the tests are quick.
+fn run(text: &str) -> Result<String, String> {
+    run_within(Limits { steps: 500_000, ..Limits::default() }, text)
+}
+
+fn run_within(limits: Limits, text: &str) -> Result<String, String> {
+    let settings = Settings { limits, ..usual() };
+    let output = render("x", text, &settings, &World::default()).output;
+    output
+        .map(|text| String::from_utf8_lossy(&text).into_owned())
+        .map_err(|error| error.to_string())
+}
+
+fn refused(text: &str, why: &str) {
+    let error = run(text).unwrap_err();
+    assert!(error.contains(why), "{why}: {}", error.chars().take(400).collect::<String>());
+}
+
+#[test]
+fn deep_nesting_is_refused() {
+    const N: usize = 5_000;
+    for (open, close) in [
+        ("{{if true}}", "{{end}}"),
+        ("{{range 1}}", "{{end}}"),
+        ("{{if false}}{{else if true}}", "{{end}}"),
+        ("{{block \"a\" .}}", "{{end}}"),
+    ] {
+        refused(&format!("{}{}", open.repeat(N), close.repeat(N)), "nested too deeply");
+    }
+    refused(&format!("{{{{{}1{}}}}}", "(".repeat(N), ")".repeat(N)), "nested too deeply");
+    refused(
+        &format!("{{{{if true}}}}{}{{{{end}}}}", "{{else if true}}".repeat(N)),
+        "nested too deeply",
+    );
+    refused(&format!("{{{{parseJSON `{}`}}}}", "[".repeat(N)), "invalid JSON");
+    refused(&format!("{{{{parseYAML `{}`}}}}", "[".repeat(N)), "");
+    refused(&format!("{{{{regexMatch `{}` ``}}}}", "(".repeat(N)), "regexp");
+}
+
+/// Runs a template that may call every function, on a small stack.
+fn ends_on_a_small_stack(text: &str) {
+    let run = || {
+        let settings = Settings { denied: Vec::new(), ..usual() };
+        let error = render("x", text, &settings, &World::default()).output.unwrap_err();
+        assert!(error.message.contains("nested too deeply"), "{error}");
+    };
+    std::thread::scope(|scope| {
+        let small = std::thread::Builder::new().stack_size(3 << 19);
+        small.spawn_scoped(scope, run).unwrap().join().unwrap();
+    });
+}
+
+#[test]
+fn a_block_that_has_no_end_is_refused_within_a_range_too() {
+    refused("{{range 1}}{{block `a` .}}x", "unexpected end of the template");
+}
+
+#[test]
+fn what_calls_itself_comes_to_an_end() {
+    let around = |open: &str, inner: &str, close: &str| {
+        let (open, close) = (open.repeat(15), close.repeat(15));
+        format!("{{{{define `a`}}}}{open}{inner}{close}{{{{end}}}}{{{{template `a`}}}}")
+    };
+    ends_on_a_small_stack(&around("", "{{template `a`}}", ""));
+    let blocks = "{{if true}}{{with 1}}{{range 1}}";
+    ends_on_a_small_stack(&around(blocks, "{{template `a`}}", "{{end}}{{end}}{{end}}"));
+    ends_on_a_small_stack(&around("", "{{print (print (executeTemplate `a`))}}", ""));
+    ends_on_a_small_stack(&around("", "{{(sprig_list (sprig_list (executeTemplate `a`))).x}}", ""));
+    ends_on_a_small_stack(&format!("{{{{{}1{}}}}}", "(print ".repeat(5_000), ")".repeat(5_000)));
+    ends_on_a_small_stack(&"{{if true}}{{else if true}}".repeat(5_000));
+}
+
+#[test]
+fn maps_that_would_hold_themselves_are_refused() {
+    let set =
+        |body: &str| format!("{{{{$d := sprig_dict}}}}{{{{$e := sprig_dict}}}}{body}{{{{$d}}}}");
+    refused(&set("{{$_ := sprig_set $d `a` $d}}"), "hold itself");
+    refused(&set("{{$_ := sprig_set $d `a` $e}}{{$_ := sprig_set $e `a` $d}}"), "hold itself");
+    refused(&set("{{$_ := sprig_set $d `a` (sprig_list $d)}}"), "hold itself");
+    refused("{{scratch.Set `a` (sprig_list scratch)}}", "nested too deeply");
+    refused("{{$l := sprig_list}}{{range 1000}}{{$l = sprig_list $l}}{{end}}", "nested too deeply");
+    refused(
+        "{{$d := sprig_dict}}{{range 1000}}{{$e := sprig_dict}}{{$_ := sprig_set $d `a` $e}}{{$d = $e}}{{end}}",
+        "nested too deeply",
+    );
+    assert_eq!(
+        run(
+            "{{$d := sprig_dict}}{{$e := sprig_dict}}{{$_ := sprig_set $d `e` $e}}{{$_ := sprig_set $e `x` (sprig_dict `y` 1)}}{{$d}}"
+        ),
+        Ok("map[e:map[x:map[y:1]]]".to_owned()),
+        "a map that is held can still be filled"
+    );
+    assert_eq!(run("{{$d := sprig_dict `a` 1}}{{sprig_merge $d $d}}"), Ok("map[a:1]".to_owned()));
+}
+
+#[test]
+fn numbers_may_be_as_long_as_in_go() {
+    for verb in ["f", "e", "g", "x", "F", "E", "G", "X"] {
+        let text = format!("{{{{printf `%.100000{verb}` 1.5 | len}}}}");
+        assert!(run(&text).unwrap().parse::<usize>().is_ok());
+    }
+    assert_eq!(run("{{printf `%.100000f` 1.5 | len}}"), Ok("100002".to_owned()));
+    assert_eq!(run("{{printf `%.100000U` 5 | len}}"), Ok("100002".to_owned()));
+    let layout = format!("{{{{timestamp `.{}` | len}}}}", "0".repeat(100_000));
+    assert_eq!(run(&layout), Ok("100001".to_owned()));
+}
+
+#[test]
+fn any_keys_can_be_sorted() {
+    let parts = ["", "a", "B", "é", "1", "01", "10", "-", " ", "x1", "1x"];
+    let pairs = parts.iter().flat_map(|a| parts.iter().map(move |b| format!("`{a}{b}{a}` 1")));
+    let sorted =
+        run(&format!("{{{{toYAML (sprig_dict {})}}}}", pairs.collect::<Vec<_>>().join(" ")));
+    assert!(sorted.is_ok_and(|text| text.lines().count() > 90));
+}
+
+#[test]
+fn endless_work_runs_out_of_steps() {
+    let started = clock::monotonic();
+    for text in [
+        "{{range 9223372036854775807}}{{end}}",
+        "{{range 100000}}{{range 100000}}{{end}}{{end}}",
+        "{{range 100000}}{{$_ := sprig_bcrypt `a`}}{{end}}",
+        "{{range 1000000}}{{$_ := regexMatch `a` `a`}}{{end}}",
+        "{{range 1000000}}{{$_ := loop 1000000}}{{end}}",
+        "{{$l := sprig_list 1}}{{range 80}}{{$l = sprig_list $l $l}}{{end}}{{sprig_deepEqual $l (sprig_deepCopy $l)}}",
+        "{{range 1000000}}{{$_ := printf `%1000000d` 1}}{{end}}",
+        "{{$l := sprig_until 100000}}{{containsAll (sprig_list 1 2 | sprig_concat $l) $l}}",
+        "{{$s := printf `%1000000d` 1}}{{regexMatch (printf `(x|%1000d)*` 1) $s}}",
+    ] {
+        refused(text, "too long");
+    }
+    assert!(started.elapsed().as_secs() < 60, "{:?}", started.elapsed());
+}
+
+#[test]
+fn nothing_grows_without_bounds() {
+    refused("{{$s := `aaaaaaaa`}}{{range 60}}{{$s = printf `%s%s` $s $s}}{{end}}", "too long");
+    refused("{{$s := `aaaaaaaa`}}{{range 60}}{{$s = replaceAll `a` `aa` $s}}{{end}}", "too long");
+    refused(
+        "{{$l := sprig_list `a`}}{{range 80}}{{$l = sprig_list $l $l}}{{end}}{{$l}}",
+        "too long",
+    );
+    refused(
+        "{{$l := sprig_list `a`}}{{range 80}}{{$l = sprig_list $l $l}}{{end}}{{toJSON $l}}",
+        "too long",
+    );
+    let limits = Limits { output: 1_000, ..Limits::default() };
+    assert!(run_within(limits, "{{range 200}}12345{{end}}").is_ok());
+    assert!(run_within(limits, "{{range 201}}12345{{end}}").is_err_and(|e| e.contains("longer")));
+    let variables = (0..2000).map(|i| format!("{{{{$x{i} := 1}}}}")).collect::<Vec<_>>().concat();
+    refused(&variables, "too many variables");
+    refused(&" ".repeat(17 << 20), "too long");
+    refused("{{sprig_repeat 1000000000 `aaaa`}}", "too long");
+    refused("{{indent 1000000000 `aaaa`}}", "too long");
+    refused("{{loop 1000000000}}", "more than");
+    refused("{{sprig_until 1000000000}}", "more than");
+    refused("{{sprig_seq 1 -9223372036854775808}}", "more than");
+    let lines = (1..60).map(|i| format!("a{i}: &a{i} [*a{0}, *a{0}]", i - 1));
+    let bomb = lines.collect::<Vec<_>>().join("\n");
+    refused(&format!("{{{{parseYAML `a0: &a0 [1]\n{bomb}`}}}}"), "too");
+}
+
+/// Every function that a template may call.
+const FUNCTIONS: &str = "and or not eq ne lt le gt ge len index slice print printf println html js urlquery call executeTemplate \
+    env mustEnv envOrDefault file plugin writeToFile nomadService nomadServices nomadVar nomadVarExists nomadVarList \
+    nomadVarListSafe toLower toUpper toTitle trimSpace trim trimPrefix trimSuffix replaceAll split splitToMap join indent \
+    regexMatch regexReplaceAll parseBool parseFloat parseInt parseUint parseJSON parseYAML toJSON toJSONPretty toUnescapedJSON \
+    toUnescapedJSONPretty toYAML toTOML base64Encode base64Decode base64URLEncode base64URLDecode md5sum sha256Hex hmacSHA256Hex \
+    add subtract multiply divide modulo minimum maximum loop in contains containsAny containsAll containsNone containsNotAll \
+    mergeMap mergeMapWithOverride explodeMap byTag byPort timestamp scratch spew_dump spew_sdump spew_printf spew_sprintf \
+    sockaddr key secret scratch.Get scratch.Set scratch.SetX scratch.Key scratch.MapSet scratch.MapSetX scratch.MapValues";
+
+const SPRIG: &str = "hello upper lower title untitle swapcase snakecase kebabcase camelcase initials nospace trim trimall \
+    trimPrefix trimSuffix contains hasPrefix hasSuffix replace repeat trunc substr abbrev abbrevboth wrap wrapWith indent nindent \
+    quote squote cat plural toString shuffle sha1sum sha256sum sha512sum adler32sum b64enc b64dec b32enc b32dec atoi int int64 \
+    float64 toDecimal toStrings splitList split splitn until untilStep seq add1 add sub mul div mod max min add1f addf subf mulf \
+    divf maxf minf ceil floor round randInt list append prepend first last rest initial reverse compact uniq without has slice \
+    concat chunk join sortAlpha dict get set unset hasKey pluck keys values pick omit merge mergeOverwrite dig deepCopy fromJson \
+    mustFromJson toJson toPrettyJson toRawJson default empty coalesce all any ternary typeOf typeIs typeIsLike kindOf kindIs \
+    deepEqual fail base dir clean ext isAbs regexMatch mustRegexMatch regexFind regexFindAll regexReplaceAll \
+    regexReplaceAllLiteral regexSplit regexQuoteMeta toDate mustToDate unixEpoch mustDateModify ago duration durationRound semver \
+    semverCompare urlParse urlJoin encryptAES decryptAES genCA";
+
+/// Values that a careless function could stumble over.
+const VALUES: [&str; 20] = [
+    "nil",
+    "true",
+    "0",
+    "-1",
+    "3",
+    "9223372036854775807",
+    "-9223372036854775808",
+    "(parseUint `18446744073709551615`)",
+    "1.5",
+    "-1e300",
+    "(parseFloat `NaN`)",
+    "``",
+    "`a`",
+    "`é, %[2]*.3d $1 2006-Jan_2 .000 [x{2} 1.x`",
+    "(base64Decode `/8Oo`)",
+    "(sprig_list)",
+    "(sprig_list 1 `é` nil (sprig_dict))",
+    "(split `,` `b,é,a`)",
+    "(sprig_dict `a/b` 1 `c` (sprig_list 2))",
+    "(sprig_toDate `2006` `2024`)",
+];
+
+fn names() -> Vec<String> {
+    let sprig = SPRIG.split_whitespace().map(|name| format!("sprig_{name}"));
+    FUNCTIONS.split_whitespace().map(str::to_owned).chain(sprig).collect()
+}
+
+/// Of the calls with two and three arguments, one in so many is tried.
+const STEPS: [usize; 4] = [1, 1, 3, 61];
+
+/// Whether a function can be called with so many arguments.
+fn takes(name: &str, count: u32) -> bool {
+    let call = format!("{{{{{name}{}}}}}", " nil".repeat(count as usize));
+    !run(&call).is_err_and(|error| error.contains("wrong number of args"))
+}
+
+#[test]
+fn no_arguments_make_a_function_panic() {
+    for name in names() {
+        assert!(
+            !run(&format!("{{{{{name}}}}}")).is_err_and(|e| e.contains("not defined")),
+            "{name}"
+        );
+        for count in (1..=3).filter(|count| takes(&name, *count)) {
+            for which in (0..VALUES.len().pow(count)).step_by(STEPS[count as usize]) {
+                let at = |place: u32| VALUES[which / VALUES.len().pow(place) % VALUES.len()];
+                let arguments: Vec<&str> = (0..count).map(at).collect();
+                drop(run(&format!("{{{{{name} {}}}}}", arguments.join(" "))));
+            }
+        }
+    }
+}
+
+/// Pieces that mean something to the engine, so that random texts of them get far into it.
+const PIECES: &[&str] = &[
+    "{{",
+    "}}",
+    "{{-",
+    "-}}",
+    " ",
+    "\n",
+    "/*",
+    "*/",
+    "(",
+    ")",
+    "|",
+    ".",
+    ",",
+    ":=",
+    "=",
+    "$",
+    "$x",
+    "$y",
+    ".a",
+    "nil",
+    "true",
+    "if",
+    "else",
+    "end",
+    "range",
+    "with",
+    "define",
+    "template",
+    "block",
+    "break",
+    "continue",
+    "\"a\"",
+    "`b`",
+    "'c'",
+    "1",
+    "-1",
+    "0x1p4",
+    "1.5",
+    "1e9",
+    "2i",
+    "9223372036854775807",
+    "-9223372036854775808",
+    "é",
+    "\u{0}",
+    "%",
+    "\"%[1]*.*f%v%#v%+q%x\"",
+    "print",
+    "printf",
+    "index",
+    "slice",
+    "len",
+    "eq",
+    "lt",
+    "and",
+    "or",
+    "not",
+    "html",
+    "js",
+    "urlquery",
+    "call",
+    "env",
+    "nomadVar",
+    "nomadService",
+    "nomadVarList",
+    "scratch",
+    ".Set",
+    ".Get",
+    "toJSON",
+    "toYAML",
+    "toTOML",
+    "parseJSON",
+    "parseYAML",
+    "split",
+    "join",
+    "loop",
+    "add",
+    "divide",
+    "modulo",
+    "timestamp",
+    "\"2006 .000 Jan _2 Z07:00\"",
+    "regexReplaceAll",
+    "sockaddr",
+    "spew_sdump",
+    "spew_sprintf",
+    "explodeMap",
+    "byTag",
+    "sprig_dict",
+    "sprig_list",
+    "sprig_set",
+    "sprig_merge",
+    "sprig_dig",
+    "sprig_slice",
+    "sprig_chunk",
+    "sprig_substr",
+    "sprig_trunc",
+    "sprig_wrap",
+    "sprig_wrapWith",
+    "sprig_abbrevboth",
+    "sprig_seq",
+    "sprig_untilStep",
+    "sprig_round",
+    "sprig_semverCompare",
+    "\">1.x - 2 || ^0\"",
+    "sprig_toDate",
+    "sprig_durationRound",
+    "sprig_duration",
+    "sprig_urlParse",
+    "sprig_regexSplit",
+    "sprig_splitn",
+    "sprig_randInt",
+    "sprig_shuffle",
+    "sprig_decryptAES",
+    "sprig_nindent",
+    "sprig_repeat",
+    "sprig_addf",
+    "sprig_mulf",
+    "sprig_deepCopy",
+    "sprig_title",
+    "sprig_initial",
+    "sprig_plural",
+];
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(4_000))]
+
+    #[test]
+    fn no_text_makes_it_panic(pieces in prop::collection::vec(prop::sample::select(PIECES), 0..40)) {
+        drop(run(&pieces.concat()));
+    }
+
+    /// Formats, patterns, layouts, versions, documents: texts that functions take apart.
+    #[test]
+    fn no_text_makes_a_function_panic(
+        name in prop::sample::select(names()),
+        texts in prop::collection::vec("([ -_a-~é\\n]|%[-+# 0]?([0-9]{0,7}|[*])([.]([0-9]{0,7}|[*]))?[vTtbcdoOqxXUeEfFgGsp]|[0-9]{1,3}){0,12}", 1..4),
+    ) {
+        let arguments: Vec<String> = texts.iter().map(|text| format!("`{text}`")).collect();
+        drop(run(&format!("{{{{{name} {}}}}}", arguments.join(" "))));
+    }
+
+    #[test]
+    fn no_letters_make_it_panic(text in "(\\PC|[{}`\"'%$.|() -]){0,60}") {
+        drop(run(&text));
+        drop(run(&format!("{{{{{text}}}}}")));
+    }
+}

@@ -1,0 +1,72 @@
+//! Where the recorded answers are, and how ours compare with them.
+#![expect(clippy::print_stdout, reason = "test reports go to standard output")]
+
+pub mod deep_tree;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// The folder of recorded answers, or nothing where they are not at hand.
+pub fn conformance() -> Option<PathBuf> {
+    let folder = std::env::var_os("STEAD_CONFORMANCE").map_or_else(
+        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance"),
+        PathBuf::from,
+    );
+    if folder.is_dir() {
+        return Some(folder);
+    }
+    println!("skipped: no recorded answers at {}", folder.display());
+    None
+}
+
+/// Results of one table. A known difference that holds again is a failure too.
+#[derive(Debug)]
+pub struct Report {
+    table: &'static str,
+    known: BTreeMap<String, String>,
+    holds: usize,
+    differs: usize,
+    problems: Vec<String>,
+}
+
+impl Report {
+    /// A report of a table, whose known differences are lines of `table name: reason`.
+    pub fn new(table: &'static str, differences: &str) -> Self {
+        let known = differences
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .filter_map(|line| line.split_once(": "))
+            .filter_map(|(name, reason)| Some((name.split_once(' ')?, reason)))
+            .filter(|((of, _), _)| *of == table)
+            .map(|((_, name), reason)| (name.to_owned(), reason.to_owned()))
+            .collect();
+        Self { table, known, holds: 0, differs: 0, problems: Vec::new() }
+    }
+
+    pub fn add(&mut self, name: &str, problem: Option<String>) {
+        match (problem, self.known.remove(name)) {
+            (None, None) => self.holds += 1,
+            (None, Some(_)) => {
+                self.problems.push(format!("{name}: is listed as different but holds"));
+            }
+            (Some(_), Some(_)) => self.differs += 1,
+            (Some(problem), None) => self.problems.push(format!("{name}: {problem}")),
+        }
+    }
+
+    pub fn finish(mut self) {
+        for name in self.known.keys() {
+            self.problems.push(format!("{name}: is listed as different but does not exist"));
+        }
+        println!("{}: {} hold, {} differ as listed", self.table, self.holds, self.differs);
+        let shown: Vec<&str> = self.problems.iter().take(40).map(String::as_str).collect();
+        assert!(
+            self.problems.is_empty(),
+            "{}: {} hold, {} do not:\n{}",
+            self.table,
+            self.holds,
+            self.problems.len(),
+            shown.join("\n")
+        );
+    }
+}

@@ -1,0 +1,160 @@
+//! Access control among agents: one without the state asks the servers who may do what.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use super::harness::{Agent, Lan, SLEEPER, client_of};
+use crate::e2e::eventually;
+
+const ACL: &str = "acl {\n  enabled = true\n}\n";
+
+/// What the API of `agent` answers to the holder of `token`, or why not.
+fn ask(agent: &Agent, token: &str, path: &str) -> Result<String, String> {
+    let out = agent.cli(&["operator", "api", "-token", token, path]);
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if out.status.success() { Ok(text(&out.stdout)) } else { Err(text(&out.stderr)) }
+}
+
+#[test]
+fn a_client_lets_in_whom_the_servers_do() {
+    let Some(lan) = Lan::new("a_client_lets_in_whom_the_servers_do") else { return };
+    let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
+    server.launch();
+    let root = eventually("the server has its token", || {
+        let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
+        let token = token.ok()?.trim().to_owned();
+        ask(&server, &token, "/v1/jobs").is_ok().then_some(token)
+    });
+    // Who runs the agent needs none, wherever its data is.
+    server.ok(&["job", "status"]);
+    let mut status = server.command(&["job", "status"]);
+    let status = server.on(|| status.env_remove("STEAD_ADDR").output().unwrap());
+    assert!(status.status.success(), "{status:?}");
+    let mut client = lan.agent("client", &format!("{}\n{ACL}", client_of(&server.address)));
+    client.launch();
+    eventually("the node is ready", || {
+        ask(&server, &root, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(())
+    });
+
+    let rules = client.dir.join("rules.hcl");
+    std::fs::write(&rules, "node { policy = \"read\" }").unwrap();
+    let rules = rules.to_string_lossy().into_owned();
+    client.ok(&["acl", "policy", "apply", "-token", &root, "nodes", &rules]);
+    let made = client.ok(&["acl", "token", "create", "-token", &root, "-policy", "nodes", "-json"]);
+    let made: serde_json::Value = serde_json::from_str(&made).unwrap();
+    let reader = made["SecretID"].as_str().unwrap();
+    // Only the node itself knows these, and only a server knows the token.
+    assert!(ask(&client, reader, "/v1/client/stats").unwrap().contains("Memory"));
+    for (token, path) in
+        [("", "/v1/client/stats"), (reader, "/v1/agent/self"), ("x", "/v1/regions")]
+    {
+        let refused = ask(&client, token, path).unwrap_err();
+        assert!(refused.contains("Permission denied") && refused.contains("hint:"), "{refused}");
+    }
+    assert!(ask(&client, &root, "/v1/agent/self").is_ok());
+
+    // A log passes through the server, which goes on looking whether it may.
+    let job = client.dir.join("sleeper.hcl");
+    std::fs::write(&job, SLEEPER).unwrap();
+    client.ok(&["job", "run", "-detach", "-token", &root, &job.to_string_lossy()]);
+    let read = ["alloc", "logs", "-stdout", "-job", "sleeper", "-token", &root];
+    for agent in [&server, &client] {
+        eventually("its log is read", || (agent.cli(&read).stdout == b"out\n").then_some(()));
+    }
+    // Who may no more is no longer served by the node either, which has to ask.
+    let made = ["acl", "token", "create", "-token", &root, "-type", "management", "-json"];
+    let made: serde_json::Value = serde_json::from_str(&client.ok(&made)).unwrap();
+    let short = made["SecretID"].as_str().unwrap();
+    let follow = ["alloc", "logs", "-f", "-job", "sleeper", "-token", short];
+    let sleep = ["alloc", "exec", "-i=false", "-job", "sleeper", "-token", short, "sleep", "6006"];
+    let [mut followed, mut slept] = [&follow[..], &sleep].map(|args| {
+        let mut command = client.command(args);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        client.on(|| command.spawn().unwrap())
+    });
+    let (mut told, mut first) = (BufReader::new(followed.stdout.take().unwrap()), String::new());
+    told.read_line(&mut first).unwrap();
+    assert_eq!(first, "out\n");
+    eventually("it sleeps", || {
+        let processes = Command::new("pgrep").args(["-fx", "sleep 6006"]).output().unwrap();
+        processes.status.success().then_some(())
+    });
+    client.ok(&["acl", "token", "delete", "-token", &root, made["AccessorID"].as_str().unwrap()]);
+    for one in [&mut followed, &mut slept] {
+        assert!(!one.wait().unwrap().success());
+    }
+    client.ok(&["job", "stop", "-detach", "-token", &root, "sleeper"]);
+    eventually("it has ended", || {
+        let allocs = ask(&server, &root, "/v1/job/sleeper/allocations").ok()?;
+        allocs.contains("\"ClientStatus\":\"complete\"").then_some(())
+    });
+}
+
+#[test]
+fn a_server_without_access_control_opens_nobodys_nodes() {
+    let Some(lan) = Lan::new("a_server_without_access_control_opens_nobodys_nodes") else { return };
+    let both = "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\n";
+    let mut guarded = lan.agent("server", &format!("{both}{ACL}"));
+    guarded.launch();
+    let root = eventually("the server has its token", || {
+        let token = std::fs::read_to_string(guarded.dir.join("data/server/management.token"));
+        let token = token.ok()?.trim().to_owned();
+        ask(&guarded, &token, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(token)
+    });
+    let nodes = ask(&guarded, &root, "/v1/nodes").unwrap();
+    let nodes: serde_json::Value = serde_json::from_str(&nodes).unwrap();
+    let stats = format!("/v1/client/stats?node_id={}", nodes[0]["ID"].as_str().unwrap());
+    let mut open = lan.agent("server", super::resize::JOINS);
+    open.launch();
+    open.logs(&["other servers want to know who asks, and so does this one"]);
+    // A node that is none, and knows what its servers said.
+    let mut client = lan.agent("client", &client_of(&open.address));
+    client.launch();
+    eventually("the node is ready", || {
+        let nodes = ask(&guarded, &root, "/v1/nodes").ok()?;
+        (nodes.matches("\"Status\":\"ready\"").count() == 2).then_some(())
+    });
+    for agent in [&open, &client] {
+        for path in ["/v1/jobs", &stats] {
+            let refused = ask(agent, "", path).unwrap_err();
+            assert!(refused.contains("Permission denied"), "{path}: {refused}");
+        }
+        assert!(ask(agent, &root, &stats).unwrap().contains("Memory"));
+    }
+}
+
+#[test]
+fn a_management_token_that_was_replaced_opens_nothing_on_any_server() {
+    let Some(lan) = Lan::new("a_management_token_that_was_replaced_opens_nothing_on_any_server")
+    else {
+        return;
+    };
+    let kept = |server: &Agent| {
+        let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
+        token.unwrap_or_default().trim().to_owned()
+    };
+    let opens = |server: &Agent, token: &str| ask(server, token, "/v1/jobs?stale").is_ok();
+    let mut first = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
+    let mut second = lan.agent("server", &format!("{}\n{ACL}", super::resize::JOINS));
+    first.launch();
+    second.launch();
+    let shared = |but: &str| {
+        eventually("both have the same token", || {
+            let token = kept(&first);
+            let is_good = ask(&second, &token, "/v1/jobs").is_ok();
+            (is_good && token != but && token == kept(&second)).then_some(token)
+        })
+    };
+    let old = shared("");
+    let snapshot = first.dir.join("before.snap").to_string_lossy().into_owned();
+    first.ok(&["operator", "snapshot", "save", &snapshot]);
+    second.ok(&["acl", "rotate"]);
+    let new = shared(&old);
+    assert!(!opens(&first, &old) && !opens(&second, &old));
+
+    first.ok(&["operator", "snapshot", "restore", &snapshot]);
+    first.kill();
+    first.launch();
+    eventually("the new one still opens", || opens(&first, &new).then_some(()));
+    assert!(!opens(&first, &old) && !opens(&second, &old));
+}

@@ -1,0 +1,163 @@
+//! Services by name, asked by a task with the C library's own resolver.
+
+use super::harness::{Agent, Cluster, Lan, client_of};
+use crate::e2e::eventually;
+
+const WEB: &str = r#"
+job "web" {
+  group "app" {
+    network {
+      port "http" {}
+    }
+    service {
+      name     = "web"
+      provider = "nomad"
+      port     = "http"
+    }
+    task "main" {
+      driver = "raw_exec"
+      config {
+        command = "/bin/sleep"
+        args    = ["1000"]
+      }
+    }
+  }
+}
+"#;
+
+const ASKER: &str = r#"
+job "asker" {
+  group "app" {
+    network {
+      mode = "bridge"
+    }
+    task "main" {
+      driver = "exec"
+      config {
+        command = "/bin/sleep"
+        args    = ["1000"]
+      }
+    }
+  }
+}
+"#;
+
+/// Waits until the task finds `name` at `address`, or nowhere.
+fn until_found(server: &Agent, task: &str, name: &str, address: Option<&str>) {
+    eventually(&format!("{name} is found at {address:?}"), || {
+        let asked = ["alloc", "exec", "-i=false", task, "/usr/bin/getent", "ahostsv4", name];
+        let out = server.cli(&asked);
+        let text = String::from_utf8_lossy(&out.stdout);
+        match address {
+            Some(address) => text.starts_with(address).then_some(()),
+            // Not found is 2 (getent(1)).
+            None => (out.status.code() == Some(2)).then_some(()),
+        }
+    });
+}
+
+#[test]
+fn a_task_finds_a_service_by_its_name_for_as_long_as_it_is_there() {
+    let Some(lan) = Lan::new("a_task_finds_a_service_by_its_name_for_as_long_as_it_is_there")
+    else {
+        return;
+    };
+    let mut cluster = Cluster::new(&lan);
+    cluster.server.run_job("web.hcl", WEB);
+    cluster.server.run_job("asker.hcl", ASKER);
+    cluster.server.alloc_with("web", "running");
+    let asker = cluster.server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
+    let address = cluster.client.address.clone();
+    for name in ["web", "web.default", "web.service.stead", "web.default.service.stead."] {
+        until_found(&cluster.server, &asker, name, Some(&address));
+    }
+
+    cluster.client.kill();
+    cluster.client.launch();
+    until_found(&cluster.server, &asker, "web", Some(&address));
+
+    cluster.server.ok(&["job", "stop", "-detach", "web"]);
+    until_found(&cluster.server, &asker, "web.default.service.stead.", None);
+}
+
+/// Reads who serves `web` into a file, and is told of each change.
+const READER: &str = r#"
+job "reader" {
+  group "app" {
+    constraint {
+      attribute = "${node.unique.name}"
+      value     = "NODE"
+    }
+    task "main" {
+      driver = "raw_exec"
+      template {
+        destination   = "local/web"
+        change_mode   = "signal"
+        change_signal = "SIGHUP"
+        data          = "{{ range nomadService \"web\" }}{{ .Address }}{{ else }}nobody{{ end }}"
+      }
+      config {
+        command = "/bin/bash"
+        args    = ["-c", "trap 'cat local/web; echo; cp local/web TOLD' HUP; while :; do sleep 1000 & wait $!; done"]
+      }
+    }
+  }
+}
+"#;
+
+/// Serves until it is told to end, and notes what the reader knew then.
+const SERVES: &str = r#"
+        command = "/bin/bash"
+        args    = ["-c", "trap 'cp TOLD TOLD.last; exit' TERM; while :; do sleep 1000 & wait $!; done"]
+      }
+      kill_signal = "SIGTERM"
+"#;
+
+#[test]
+fn a_service_on_one_machine_is_known_on_the_others() {
+    let Some(lan) = Lan::new("a_service_on_one_machine_is_known_on_the_others") else { return };
+    let server = lan.server();
+    // Ends after the cluster, which waits for its tasks.
+    let mut reads = lan.agent("client", &client_of(&server.address));
+    reads.launch();
+    server.nodes_are("ready", 1);
+    let mut serves = lan.agent("client", &client_of(&server.address));
+    serves.launch();
+    server.nodes_are("ready", 2);
+    let name = |agent: &Agent| format!("client-{}", agent.address.rsplit('.').next().unwrap());
+    let on = |agent: &Agent, job: &str| {
+        let node = format!("value = \"{}\"", name(agent));
+        let constraint = format!(
+            "group \"app\" {{\n    constraint {{\n      attribute = \"${{node.unique.name}}\"\n      {node}\n    }}"
+        );
+        job.replacen("group \"app\" {", &constraint, 1)
+    };
+    let address = serves.address.clone();
+    let told = server.dir.join("told");
+    let with_told = |job: &str| job.replace("TOLD", &told.to_string_lossy());
+    let sleeps = "\n        command = \"/bin/sleep\"\n        args    = [\"1000\"]\n      }\n";
+    let web = with_told(&on(&serves, &WEB.replace(sleeps, SERVES)));
+    let (asker, reader) = (on(&reads, ASKER), with_told(READER).replace("NODE", &name(&reads)));
+    let cluster = Cluster { server, client: serves };
+    let server = &cluster.server;
+    server.run_job("reader.hcl", &reader);
+    server.run_job("asker.hcl", &asker);
+    let reader = server.alloc_with("reader", "running")["ID"].as_str().unwrap().to_owned();
+    let asker = server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
+    let says = |lines: &str| {
+        eventually(&format!("the reader was told {lines:?}"), || {
+            (server.ok(&["alloc", "logs", "-stdout", &reader]) == lines).then_some(())
+        });
+    };
+    server.run_job("web.hcl", &web);
+    says(&format!("{address}\n"));
+    until_found(server, &asker, "web", Some(&address));
+    server.ok(&["job", "stop", "-detach", "web"]);
+    says(&format!("{address}\nnobody\n"));
+    let last = told.with_extension("last");
+    // The file is there a moment before what stands in it.
+    let said = || std::fs::read_to_string(&last).ok().filter(|last| !last.is_empty());
+    let last = eventually("it ends", said);
+    assert_eq!(last, "nobody", "it ended while somebody was still sent to it");
+    until_found(server, &asker, "web.default.service.stead.", None);
+}

@@ -1,0 +1,250 @@
+//! Any agent answers everything: a follower, and a client without a server, also while a leader is replaced.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use super::client_join::piped;
+use super::harness::{Agent, Lan, SLEEPER, client_of};
+use crate::e2e::eventually;
+
+/// One of three servers. They know one of them only.
+const OF_THREE: &str = r#"
+server {
+  enabled          = true
+  bootstrap_expect = 3
+  server_join {
+    retry_join = ["10.88.0.2"]
+  }
+}
+"#;
+
+/// Servers of one cluster, the one that led first at first. What it runs ends before they do, also when a test fails.
+struct Servers(Vec<Agent>);
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        for server in self.0.iter_mut().filter(|server| !server.is_running()) {
+            server.launch();
+        }
+        self.0[0].clear();
+    }
+}
+
+fn three(lan: &Lan, more: &str) -> Servers {
+    let mut servers: Vec<Agent> = Vec::new();
+    for _ in 0..3 {
+        let mut server = lan.agent("server", &format!("{OF_THREE}{more}"));
+        server.launch();
+        servers.push(server);
+    }
+    servers.iter().for_each(Agent::answers);
+    lead_first(&mut servers);
+    Servers(servers)
+}
+
+fn leader(agent: &Agent) -> Option<String> {
+    let leader = agent.cli(&["operator", "api", "/v1/status/leader"]).stdout;
+    let leader: String = serde_json::from_slice(&leader).ok()?;
+    leader.strip_suffix(":4647").map(str::to_owned)
+}
+
+fn lead_first(servers: &mut [Agent]) {
+    let first = eventually("all know the same leader", || {
+        let known: Vec<_> = servers.iter().map(leader).collect();
+        let first = known.first()?.clone()?;
+        known.iter().all(|one| one.as_ref() == Some(&first)).then_some(first)
+    });
+    servers.sort_by_key(|server| server.address != first);
+}
+
+/// The first piece of a request's answer that has `word` in it; then it is dropped.
+pub(super) fn hears(agent: &Agent, path: &str, word: &str) {
+    agent.on(|| {
+        let mut stream = TcpStream::connect(("127.0.0.1", 4646)).unwrap();
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let (mut heard, mut piece) = (String::new(), [0; 4096]);
+        while !heard.contains(word) {
+            let length = stream.read(&mut piece).unwrap();
+            assert!(length > 0, "{path}: it ended: {heard}");
+            heard.push_str(&String::from_utf8_lossy(&piece[..length]));
+        }
+    });
+}
+
+/// Everything a person does with a job, asked of `agent`.
+fn serves(agent: &Agent, name: &str) {
+    agent.run_job(&format!("{name}.hcl"), &SLEEPER.replace("\"sleeper\"", &format!("\"{name}\"")));
+    let alloc = agent.alloc_with(name, "running")["ID"].as_str().unwrap().to_owned();
+    assert!(agent.ok(&["job", "status", name]).contains("running"));
+    assert!(agent.ok(&["node", "status"]).contains("ready"));
+    assert_eq!(agent.ok(&["server", "members"]).lines().count(), 4);
+
+    agent.on(|| {
+        let mut followed = agent
+            .command(&["alloc", "logs", "-f", "-stdout", &alloc])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        BufReader::new(followed.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        followed.kill().unwrap();
+        followed.wait().unwrap();
+        assert_eq!(line, "out\n");
+    });
+    assert_eq!(piped(agent, &alloc, &["cat"], b"to and fro\n"), b"to and fro\n");
+    let ended = agent.cli(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", "exit 7"]);
+    assert_eq!(ended.status.code(), Some(7), "{}", String::from_utf8_lossy(&ended.stderr));
+    hears(agent, &format!("/v1/event/stream?topic=Job:{name}&index=1"), "JobRegistered");
+    agent.ok(&["var", "put", &format!("nomad/jobs/{name}"), "k=v"]);
+
+    let index = agent.api(&format!("/v1/job/{name}"))["JobModifyIndex"].as_u64().unwrap();
+    std::thread::scope(|scope| {
+        let path = format!("/v1/job/{name}?index={index}&wait=60s");
+        let waits = scope.spawn(move || agent.api(&path));
+        agent.ok(&["job", "stop", "-detach", name]);
+        assert_eq!(waits.join().unwrap()["Stop"], true, "who waits for a change is told");
+    });
+    agent.alloc_with(name, "complete");
+}
+
+#[test]
+fn a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it() {
+    let Some(lan) = Lan::new("a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it")
+    else {
+        return;
+    };
+    // Made first, so that it is there until nothing runs on it any more.
+    let all = "10.88.0.2\", \"10.88.0.3\", \"10.88.0.4";
+    let mut client = lan.agent("client", &client_of(all));
+    let mut grown = three(&lan, "");
+    let servers = &mut grown.0;
+    client.launch();
+    client.nodes_are("ready", 1);
+    serves(&client, "through-the-client");
+    serves(&servers[1], "through-a-follower");
+
+    let old = servers[0].address.clone();
+    servers[0].kill();
+    let killed = Instant::now();
+    client.run_job("after.hcl", &SLEEPER.replace("\"sleeper\"", "\"after\""));
+    eprintln!("a job was registered {:?} after the leader was killed", killed.elapsed());
+    client.alloc_with("after", "running");
+    let follower =
+        servers.iter().skip(1).find(|server| leader(&client).as_ref() != Some(&server.address));
+    let follower = follower.unwrap();
+    serves(follower, "after-the-leader");
+    let kept = follower.ok(&["var", "get", "-item", "k", "nomad/jobs/through-the-client"]);
+    assert_eq!(kept, "v", "what the old leader sealed is opened");
+
+    servers[0].launch();
+    servers[0].answers();
+    assert_ne!(leader(&servers[0]), Some(old));
+    assert!(servers[0].ok(&["job", "status", "after"]).contains("running"));
+
+    // Without a majority: no leader, and only what may be old.
+    servers[0].kill();
+    servers[1].kill();
+    for agent in [&client, &servers[2]] {
+        // For two seconds the one that is left may have been the leader of all.
+        eventually("it is known that nobody leads", || {
+            let read = agent.cli(&["job", "status"]);
+            let said = String::from_utf8_lossy(&read.stderr).into_owned();
+            (read.status.success() && said.contains("No cluster leader")).then_some(())
+        });
+        hears(agent, "/v1/jobs?stale", "x-nomad-knownleader: false");
+    }
+}
+
+#[test]
+fn a_leader_that_stops_in_order_hands_over_first() {
+    let Some(lan) = Lan::new("a_leader_that_stops_in_order_hands_over_first") else {
+        return;
+    };
+    let mut grown = three(&lan, "");
+    let servers = &mut grown.0;
+    let old = servers[0].address.clone();
+    servers[0].terminate();
+    // An election would only begin now.
+    let now: Vec<_> = servers[1..].iter().filter_map(leader).collect();
+    assert!(now.iter().any(|leader| *leader != old), "{old} led, and nobody does: {now:?}");
+}
+
+#[test]
+fn agents_that_are_both_serve_each_others_allocations() {
+    let Some(lan) = Lan::new("agents_that_are_both_serve_each_others_allocations") else {
+        return;
+    };
+    let raw_exec = "client {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}";
+    let grown = three(&lan, raw_exec);
+    let agents = &grown.0;
+    agents[0].nodes_are("ready", 3);
+    let everywhere = SLEEPER.replace("\"sleeper\" {", "\"sleeper\" {\n  type = \"system\"");
+    agents[1].run_job("sleeper.hcl", &everywhere);
+    let allocs = eventually("it runs on all", || {
+        let allocs = agents[2].api("/v1/job/sleeper/allocations");
+        let allocs: Vec<Value> = allocs.as_array()?.clone();
+        let run = allocs.iter().filter(|alloc| alloc["ClientStatus"] == "running").count();
+        (run == 3).then_some(allocs)
+    });
+    for agent in agents {
+        for alloc in &allocs {
+            let id = alloc["ID"].as_str().unwrap();
+            eventually("its log is read from everywhere", || {
+                (agent.cli(&["alloc", "logs", "-stdout", id]).stdout == b"out\n").then_some(())
+            });
+            let node = alloc["NodeID"].as_str().unwrap();
+            agent.ok(&["node", "meta", "apply", "-node-id", node, "seen=yes"]);
+        }
+    }
+}
+
+#[test]
+fn a_server_that_keeps_nothing_takes_part_in_no_cluster() {
+    let Some(lan) = Lan::new("a_server_that_keeps_nothing_takes_part_in_no_cluster") else {
+        return;
+    };
+    let mut server = lan.agent("server", OF_THREE);
+    let config = server.dir.join("agent.hcl");
+    let kept = std::fs::read_to_string(&config).unwrap();
+    let lines = kept.lines().filter(|line| !line.starts_with("data_dir"));
+    std::fs::write(&config, lines.collect::<Vec<_>>().join("\n")).unwrap();
+    server.launch_with(&["-dev"]);
+    let said = server.ends();
+    assert!(said.contains("server_join") && said.contains("-data-dir"), "{said}");
+}
+
+#[test]
+fn whoever_asks_a_follower_does_not_wait_for_a_leader_that_hangs() {
+    let Some(lan) = Lan::new("whoever_asks_a_follower_does_not_wait_for_a_leader_that_hangs")
+    else {
+        return;
+    };
+    let mut grown = three(&lan, "");
+    let (old, follower) = (&grown.0[0], &grown.0[1]);
+    old.signal(Signal::SIGSTOP);
+    let begun = Instant::now();
+    let first = follower.cli(&["var", "put", "-force", "one", "k=1"]);
+    let took = begun.elapsed();
+    old.signal(Signal::SIGCONT);
+    // It may have been done or not; a line that is dead is noticed after 20 s only.
+    let said = String::from_utf8_lossy(&first.stderr);
+    assert!(took < Duration::from_secs(10), "{took:?}: {said}");
+    eventually("the next one is done", || {
+        follower.cli(&["var", "put", "-force", "two", "k=2"]).status.success().then_some(())
+    });
+
+    // Only the leader knows who is gone; whoever is asked tells it.
+    grown.0[0].kill();
+    for asked in &grown.0[1..] {
+        eventually("one has failed", || {
+            let members = asked.ok(&["server", "members"]);
+            (members.matches("failed").count() == 1).then_some(())
+        });
+    }
+}

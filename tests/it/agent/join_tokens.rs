@@ -1,0 +1,172 @@
+//! Boxes that join with a token, and nobody copied a file.
+
+use std::net::IpAddr;
+
+use stead::setup::plan::{self, Found, Goal, Join, Step};
+
+use super::harness::{Agent, Lan, SLEEPER};
+use crate::e2e::{eventually, readme_commands};
+
+/// Writes what `stead setup -join` would, below the agent's own directory.
+fn as_installed(agent: &Agent, token: &str, own_address: Option<IpAddr>) {
+    installed_at("10.88.0.1", agent, token, own_address);
+}
+
+fn installed_at(server: &str, agent: &Agent, token: &str, own_address: Option<IpAddr>) {
+    let (server, token) = (server.to_owned(), token.to_owned());
+    let goal = Goal::Installed(Some(Join { server, token, own_address, is_client: true }));
+    let data = agent.dir.join("data");
+    std::fs::create_dir_all(&data).unwrap();
+    for step in plan::steps(&Found::default(), &goal).unwrap() {
+        match step {
+            Step::Write { path: plan::CONFIG, text, .. } => {
+                let text = format!("{text}\ndata_dir = \"{}\"\n", data.display());
+                std::fs::write(agent.dir.join("agent.hcl"), text).unwrap();
+            }
+            Step::Write { path: plan::TOKEN, text, .. } => {
+                std::fs::write(data.join("join-token"), &*text).unwrap();
+            }
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn a_token_is_all_that_another_box_needs() {
+    let Some(lan) = Lan::new("a_token_is_all_that_another_box_needs") else { return };
+    let server = "server {\n  enabled = true\n}";
+    let mut first = lan.agent("server", "");
+    first.configure("tls {\n  rpc = true\n}\n", server);
+    first.launch();
+    first.answers();
+    let token = |role: &[&str]| {
+        let token = first.ok(&[&["operator", "join-token"], role].concat());
+        token.trim().to_owned()
+    };
+
+    let mut client = lan.agent("client", "");
+    client.configure("", "client {\n  enabled = true\n}");
+    client.launch_with(&["-join", "10.88.0.1"]);
+    assert!(client.ends().contains("stead operator join-token"), "it says what it needs");
+    let for_clients = token(&["-client"]);
+    as_installed(&client, &for_clients, None);
+    client.launch();
+    first.nodes_are("ready", 1);
+
+    let left = client.dir.join("data/join-token");
+    assert!(!left.exists(), "it is good for nothing more");
+
+    let mut second = lan.agent("server", "");
+    second.configure("", server);
+    second.launch_with(&["-join", "10.88.0.1", "-join-token", &for_clients]);
+    assert!(second.ends().contains("the token is for clients only"));
+    let spoilt = format!("A{}", &for_clients[1..]);
+    second.launch_with(&["-join", "10.88.0.1", "-join-token", &spoilt]);
+    assert!(second.ends().contains("UnknownIssuer"), "it believes who the token names only");
+    as_installed(&second, &token(&[]), Some(second.address.parse().unwrap()));
+    second.launch();
+    // It was set up with access control, which holds for all from now on.
+    let root = eventually("the second learns", || {
+        let token = std::fs::read_to_string(second.dir.join("data/server/management.token"));
+        let token = token.ok()?.trim().to_owned();
+        let peers = first.cli(&["operator", "raft", "list-peers", "-token", &token]);
+        let peers = String::from_utf8_lossy(&peers.stdout).into_owned();
+        (peers.lines().count() == 3 && peers.contains("false")).then_some(token)
+    });
+    let root = ["-token", &root];
+    let as_nobody = first.cli(&["operator", "raft", "list-peers", "-token", ""]);
+    assert!(!as_nobody.status.success());
+
+    // Once is enough: what it got is kept.
+    client.kill();
+    client.launch();
+    client.logs(&["stead is running"]);
+    eventually("it is served again", || {
+        client.cli(&[&["job", "status"], &root[..]].concat()).status.success().then_some(())
+    });
+}
+
+/// Two servers, of which the first is given up for the second, and their node. What runs is ended before they go.
+struct Moving {
+    boxes: [Agent; 2],
+    node: Agent,
+}
+
+impl Drop for Moving {
+    fn drop(&mut self) {
+        if !self.node.is_running() {
+            self.node.launch();
+        }
+        let last = usize::from(self.boxes[1].is_running());
+        self.boxes[last].clear();
+    }
+}
+
+#[test]
+fn a_server_moves_to_other_hardware_as_the_readme_says() {
+    let Some(lan) = Lan::new("a_server_moves_to_other_hardware_as_the_readme_says") else { return };
+    let server = "server {\n  enabled = true\n}";
+    let boxes = [lan.agent("server", ""), lan.agent("server", "")];
+    let mut moving = Moving { boxes, node: lan.agent("client", "") };
+    let Moving { boxes, node } = &mut moving;
+    for one in boxes.iter() {
+        one.configure("tls {\n  rpc = true\n}\n", server);
+    }
+    boxes[0].launch();
+    boxes[0].answers();
+    let token = boxes[0].ok(&["operator", "join-token", "-client"]);
+    as_installed(node, token.trim(), None);
+    let raw = "\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}\n";
+    let allow = |node: &Agent| {
+        let path = node.dir.join("agent.hcl");
+        let text = std::fs::read_to_string(&path).unwrap() + raw;
+        std::fs::write(path, text).unwrap();
+    };
+    allow(node);
+    node.launch();
+    boxes[0].nodes_are("ready", 1);
+    boxes[0].run_job("sleeper.hcl", SLEEPER);
+    let alloc = boxes[0].alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
+    boxes[0].ok(&["var", "put", "photos", "album=1"]);
+    let process = node.process_of(&alloc);
+
+    let carried = lan.agent("carrier", "").dir.clone();
+    std::fs::write(carried.join("passphrase"), "a long walk").unwrap();
+    let (mut at, mut token) = (0, String::new());
+    for line in readme_commands("### Other hardware") {
+        let line = line.replace("/root/", "").replace("TOKEN=$(", "").replace(')', "");
+        let words: Vec<&str> = line.split_whitespace().collect();
+        match words.as_slice() {
+            ["#", "on", "the", "old", ..] => at = 0,
+            ["#", "on", "the", "new", ..] => at = 1,
+            ["#", "on", "each", "node"] => {}
+            ["stead", "setup", "-remove"] => boxes[at].terminate(),
+            ["stead", "setup"] => {
+                boxes[at].launch();
+                boxes[at].answers();
+            }
+            ["stead", "setup", "-join", _, "-token", _] => {
+                node.terminate();
+                installed_at(&boxes[1].address, node, token.trim(), None);
+                allow(node);
+                node.launch();
+            }
+            ["stead", rest @ ..] => {
+                let path = |word: &&str| match *word {
+                    "passphrase" | "backup.snap" => carried.join(word).display().to_string(),
+                    word => word.to_owned(),
+                };
+                let words: Vec<String> = rest.iter().map(path).collect();
+                token = boxes[at].ok(&words.iter().map(String::as_str).collect::<Vec<_>>());
+            }
+            other => panic!("the README says something else: {other:?}"),
+        }
+    }
+    boxes[1].nodes_are("ready", 1);
+    assert_eq!(boxes[1].ok(&["var", "get", "-item", "album", "photos"]), "1");
+    eventually("the node says how its allocation is", || {
+        (boxes[1].ok(&["alloc", "logs", "-stdout", &alloc]) == "out\n").then_some(())
+    });
+    assert_eq!(boxes[1].alloc_with("sleeper", "running")["ID"], alloc.as_str());
+    assert!(process.exists(), "its task went on");
+}

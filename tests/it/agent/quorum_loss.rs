@@ -1,0 +1,159 @@
+//! Most of the servers are gone: what is left says so at once, and goes on alone when it is told to.
+
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use super::cluster::three;
+use super::forwarding::hears;
+use super::harness::{Agent, Lan};
+use super::resize::votes;
+use crate::e2e::eventually;
+
+/// What `stead` says when it refuses, once it does so without waiting.
+fn refuses_at_once(agent: &Agent, args: &[&str]) -> String {
+    eventually(&format!("{args:?} is refused at once"), || {
+        let asked = Instant::now();
+        let out = agent.cli(args);
+        let is_quick = asked.elapsed() < Duration::from_secs(1);
+        let said = String::from_utf8_lossy(&out.stderr).into_owned();
+        (is_quick && !out.status.success()).then_some(said)
+    })
+}
+
+#[test]
+fn the_last_of_three_servers_goes_on_alone_when_told_to() {
+    let Some(lan) = Lan::new("the_last_of_three_servers_goes_on_alone_when_told_to") else {
+        return;
+    };
+    let mut servers = three(&lan);
+    let (last, others) = servers.split_first_mut().unwrap();
+    last.ok(&["var", "put", "a", "k=v"]);
+    let client = lan.client_of(last);
+    let early = last.cli(&["operator", "raft", "recover", "-yes"]);
+    assert!(String::from_utf8_lossy(&early.stderr).contains("nothing is lost"));
+    others.iter_mut().for_each(Agent::kill);
+
+    let refused = refuses_at_once(last, &["var", "put", "b", "k=v"]);
+    let passed_on = refuses_at_once(&client, &["var", "put", "b", "k=v"]);
+    let read = last.cli(&["var", "list"]);
+    assert!(String::from_utf8_lossy(&read.stdout).contains('a'), "what it knows can be read");
+    let marked = String::from_utf8_lossy(&read.stderr).into_owned();
+    assert!(marked.contains("knew last"), "{marked}");
+    for said in [refused, passed_on, marked] {
+        let way = "No cluster leader: 2 of 3 voting servers must answer";
+        assert!(said.contains(way) && said.contains("stead operator raft recover"), "{said}");
+    }
+    hears(last, "/v1/vars?stale", "x-nomad-knownleader: false");
+    hears(last, "/v1/vars?stale", "\"Path\":\"a\"");
+
+    let shown = last.cli(&["operator", "raft", "recover"]);
+    let peers = String::from_utf8_lossy(&shown.stdout).into_owned();
+    assert!(!shown.status.success() && peers.contains("10.88.0.3:4647"), "{peers}");
+    let mut recover = last.command(&["operator", "raft", "recover", "-yes"]);
+    recover.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let recovering = last.on(|| recover.spawn().unwrap());
+    // What systemd does.
+    last.launch_when_ended();
+    let out = recovering.wait_with_output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&out.stdout), "This server is a cluster of its own\n");
+    assert_eq!((last.ok(&["var", "get", "-item", "k", "a"]).as_str(), votes(last)), ("v", (1, 0)));
+    last.ok(&["var", "put", "b", "k=alone"]);
+
+    // The others come back after all, and are two of the three that they know.
+    others.iter_mut().for_each(Agent::launch);
+    others.iter().for_each(Agent::answers);
+    for other in &mut *others {
+        // Most of the servers that they know are there, but the cluster went on without them.
+        let write = ["var", "put", "b", "k=beside"];
+        let told = |said: &str| said.contains("goes on without this one").then_some(());
+        eventually("a server that was given up says so", || told(&refuses_at_once(other, &write)));
+    }
+    assert_eq!(last.ok(&["var", "get", "-item", "k", "b"]), "alone");
+    for other in &mut *others {
+        other.kill();
+        std::fs::remove_dir_all(other.dir.join("data")).unwrap();
+        other.launch();
+    }
+    assert!(last.ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
+    assert_eq!(others[1].ok(&["var", "get", "-item", "k", "b"]), "alone");
+
+    // The way that Nomad's people know.
+    others.iter_mut().for_each(Agent::kill);
+    last.kill();
+    let directory = last.dir.join("data/server/raft");
+    std::fs::create_dir_all(&directory).unwrap();
+    std::fs::write(directory.join("peers.json"), r#"["10.88.0.9:4647"]"#).unwrap();
+    last.launch();
+    let said = last.ends();
+    assert!(said.contains("nobody in this cluster is `` at `10.88.0.9:4647`"), "{said}");
+    let peers = r#"[{"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.88.0.1:4647", "non_voter": false}]"#;
+    std::fs::write(directory.join("peers.json"), peers).unwrap();
+    last.launch();
+    last.answers();
+    assert_eq!(votes(last), (1, 0));
+    assert!(!directory.join("peers.json").exists());
+    last.ok(&["var", "put", "c", "k=v"]);
+}
+
+#[test]
+fn who_comes_back_before_a_server_goes_on_alone_is_not_given_up() {
+    let Some(lan) = Lan::new("who_comes_back_before_a_server_goes_on_alone_is_not_given_up") else {
+        return;
+    };
+    let mut servers = three(&lan);
+    let (last, others) = servers.split_first_mut().unwrap();
+    others.iter_mut().for_each(Agent::kill);
+    refuses_at_once(last, &["var", "put", "a", "k=v"]);
+    let mut recover = last.command(&["operator", "raft", "recover", "-yes"]);
+    recover.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let recovering = last.on(|| recover.spawn().unwrap());
+    last.wait_for_end();
+    others.iter_mut().for_each(Agent::launch);
+    others.iter().for_each(Agent::answers);
+    others[0].ok(&["var", "put", "a", "k=told"]);
+    last.launch();
+    let out = recovering.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&out.stderr).into_owned();
+    assert!(said.contains("others of this server's cluster are back"), "{said}");
+    assert_eq!(
+        (last.ok(&["var", "get", "-item", "k", "a"]).as_str(), votes(last)),
+        ("told", (3, 0))
+    );
+}
+
+#[test]
+fn a_server_that_lost_its_disk_is_one_of_three_again() {
+    let Some(lan) = Lan::new("a_server_that_lost_its_disk_is_one_of_three_again") else { return };
+    let mut servers = three(&lan);
+    servers[0].ok(&["var", "put", "a", "k=v"]);
+    let lost = &mut servers[2];
+    lost.kill();
+    std::fs::remove_dir_all(lost.dir.join("data")).unwrap();
+    lost.launch();
+    // At its address is another server now, which has no vote.
+    eventually("it learns", || (votes(&servers[0]) == (3, 1)).then_some(()));
+    eventually("who it was counts as lost", || {
+        let members = servers[1].ok(&["server", "members"]);
+        (members.matches("failed").count() == 1).then_some(())
+    });
+    assert!(servers[0].ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
+    // Its vote counts.
+    servers[1].kill();
+    servers[0].ok(&["var", "put", "b", "k=v"]);
+    assert_eq!(servers[2].ok(&["var", "get", "-item", "k", "a"]), "v");
+}
+
+#[test]
+fn a_node_that_reaches_no_server_says_so_without_waiting() {
+    let Some(lan) = Lan::new("a_node_that_reaches_no_server_says_so_without_waiting") else {
+        return;
+    };
+    let mut server = lan.server();
+    let client = lan.client_of(&server);
+    server.kill();
+    let refused = refuses_at_once(&client, &["var", "put", "a", "k=v"]);
+    assert!(refused.contains("server at 10.88.0.1:4647"), "{refused}");
+    server.launch();
+    server.answers();
+    client.ok(&["var", "put", "a", "k=v"]);
+}

@@ -1,0 +1,274 @@
+//! One server becomes three while everything goes on, and one again.
+
+use std::process::Stdio;
+
+use serde_json::Value;
+
+use super::harness::{Agent, Lan, SLEEPER};
+use crate::e2e::eventually;
+
+/// A server that joins the first one's cluster.
+pub(super) const JOINS: &str =
+    "server {\n  enabled = true\n  server_join {\n    retry_join = [\"10.88.0.1\"]\n  }\n}";
+
+/// The first server, with a client of its own, and what runs there ends before it goes.
+struct First(Agent);
+
+impl Drop for First {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+
+fn first(lan: &Lan) -> First {
+    let mut first = lan.agent(
+        "server",
+        "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\nplugin \"raw_exec\" {\n  config {\n    enabled = true\n  }\n}",
+    );
+    first.launch();
+    first.answers();
+    first.nodes_are("ready", 1);
+    First(first)
+}
+
+/// The servers as `agent` knows them: how many vote, and how many only learn.
+pub(super) fn votes(agent: &Agent) -> (usize, usize) {
+    let out = agent.cli(&["operator", "api", "/v1/operator/raft/configuration?stale"]);
+    let servers: Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
+    let servers = servers["Servers"].as_array().cloned().unwrap_or_default();
+    let voters = servers.iter().filter(|server| server["Voter"] == true).count();
+    (voters, servers.len() - voters)
+}
+
+pub(super) fn leader(agent: &Agent) -> Option<String> {
+    let leader = agent.cli(&["operator", "api", "/v1/status/leader"]).stdout;
+    let leader: String = serde_json::from_slice(&leader).ok()?;
+    leader.strip_suffix(":4647").map(str::to_owned)
+}
+
+#[test]
+fn one_server_becomes_three_and_outlives_the_loss_of_any() {
+    let Some(lan) = Lan::new("one_server_becomes_three_and_outlives_the_loss_of_any") else {
+        return;
+    };
+    let mut first = first(&lan);
+    let one = &first.0;
+    one.run_job("sleeper.hcl", SLEEPER);
+    let alloc = one.alloc_with("sleeper", "running")["ID"].clone();
+    one.ok(&["var", "put", "a", "k=v"]);
+    let even = one.cli(&["operator", "grow", "-to", "2"]);
+    let said = String::from_utf8_lossy(&even.stderr).into_owned();
+    assert!(!even.status.success() && said.contains("ask for an odd number"), "{said}");
+
+    // The command waits for servers that are not there yet, is killed, and goes on when it is run again.
+    let mut command = one.command(&["operator", "grow", "-to", "3"]);
+    let mut killed = one.on(|| command.stderr(Stdio::piped()).spawn().unwrap());
+    let mut said = String::new();
+    let mut told = std::io::BufReader::new(killed.stderr.take().unwrap());
+    std::io::BufRead::read_line(&mut told, &mut said).unwrap();
+    assert_eq!(said, "waiting: 2 more servers have to join\n");
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+    let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
+    others.iter_mut().for_each(Agent::launch);
+    eventually("both have joined and learn", || (votes(one) == (1, 2)).then_some(()));
+    assert_eq!(others[0].ok(&["var", "get", "-item", "k", "a"]), "v", "any server answers");
+    let grown = one.ok(&["operator", "grow", "-to", "3"]);
+    assert!(grown.starts_with("3 servers vote: "), "{grown}");
+    assert_eq!(votes(one), (3, 0));
+    assert_eq!(one.ok(&["operator", "grow", "-to", "3"]), grown, "again changes nothing");
+    let health = one.ok(&["operator", "autopilot", "health"]);
+    assert!(health.contains("Healthy: true") && health.contains("FailureTolerance: 1"), "{health}");
+    assert!(!health.contains("0001-01-01"), "all are stable since some time: {health}");
+
+    // The one that had everything is lost, and nothing with it.
+    first.0.kill();
+    eventually("another leads", || leader(&others[0]).filter(|leader| *leader != first.0.address));
+    others[0].ok(&["var", "put", "b", "k=new"]);
+    assert_eq!(others[1].ok(&["var", "get", "-item", "k", "a"]), "v", "its key came along");
+    let lost = format!("{}:4647", first.0.address);
+    eventually("it is not asked to lead", || {
+        let out =
+            others[0].cli(&["operator", "raft", "transfer-leadership", "-peer-address", &lost]);
+        String::from_utf8_lossy(&out.stderr).contains("does not answer").then_some(())
+    });
+    first.0.launch();
+    first.0.answers();
+    assert_eq!(first.0.alloc_with("sleeper", "running")["ID"], alloc);
+
+    // Back to one; the others go on learning, and can be let go.
+    let one = &first.0;
+    let id = |agent: &Agent, address: &str| {
+        let servers = agent.api("/v1/operator/raft/configuration")["Servers"].clone();
+        let at = format!("{address}:4647");
+        let found = servers.as_array().unwrap().iter().find(|s| s["Address"] == at.as_str());
+        found.unwrap()["ID"].as_str().unwrap().to_owned()
+    };
+    let own = id(one, &one.address);
+    assert_eq!(one.ok(&["operator", "raft", "transfer-leadership", "-peer-id", &own]), "Success\n");
+    eventually("it leads again", || leader(one).filter(|leader| *leader == one.address));
+    let refused = one.cli(&["operator", "raft", "remove-peer", "-peer-id", &id(one, "10.88.0.2")]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("operator shrink"));
+    let shrunk = one.ok(&["operator", "shrink", "-to", "1"]);
+    assert_eq!(shrunk, "1 server votes: server-1\n");
+    assert_eq!(votes(one), (1, 2));
+    let refused = one.cli(&["server", "force-leave", "server-3"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is alive"), "{refused:?}");
+    others.iter_mut().for_each(Agent::kill);
+    assert_eq!(one.ok(&["var", "get", "-item", "k", "b"]), "new");
+    one.ok(&["var", "put", "c", "k=alone"]);
+    one.ok(&["operator", "raft", "remove-peer", "-peer-id", &id(one, "10.88.0.2")]);
+    eventually("nobody hears of the other any more", || {
+        one.cli(&["server", "force-leave", "server-3"]).status.success().then_some(())
+    });
+    assert_eq!(votes(one), (1, 0));
+}
+
+#[test]
+fn a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none() {
+    let name = "a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none";
+    let Some(lan) = Lan::new(name) else { return };
+    let first = first(&lan);
+    let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
+    // From here on it goes before the others: the one that votes in the end may be any.
+    let mut first = first;
+    others.iter_mut().for_each(Agent::launch);
+    eventually("both have joined and learn", || (votes(&first.0) == (1, 2)).then_some(()));
+    for round in 0..4 {
+        let to = if round % 2 == 0 { "3" } else { "1" };
+        let mut command = first.0.command(&["operator", "grow", "-to", to]);
+        let mut growing = first.0.on(|| command.stderr(Stdio::null()).spawn().unwrap());
+        // At another moment each time: the change takes some ten milliseconds.
+        std::thread::park_timeout(std::time::Duration::from_millis(10 + 15 * round));
+        first.0.kill();
+        growing.kill().unwrap_or_default();
+        growing.wait().unwrap();
+        first.0.launch();
+        first.0.answers();
+        let (voters, learners) = votes(&first.0);
+        assert!([(1, 2), (3, 0)].contains(&(voters, learners)), "{voters} vote, {learners} learn");
+        let grown = first.0.ok(&["operator", "grow", "-to", to]);
+        assert!(grown.starts_with(to), "{grown}");
+    }
+}
+
+#[test]
+fn a_snapshot_of_another_cluster_reaches_every_server() {
+    let Some(lan) = Lan::new("a_snapshot_of_another_cluster_reaches_every_server") else { return };
+    let first = first(&lan);
+    let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
+    // From here on it goes before the others, whose votes it needs to clear up.
+    let mut first = first;
+    others.iter_mut().for_each(Agent::launch);
+    assert!(first.0.ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
+
+    let elsewhere = lan.server();
+    elsewhere.ok(&["var", "put", "a", "k=from-elsewhere"]);
+    let at = |name: &str| elsewhere.dir.join(name).display().to_string();
+    let (passphrase, file) = (at("passphrase"), at("backup.snap"));
+    std::fs::write(&passphrase, "a long walk").unwrap();
+    elsewhere.ok(&["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
+    let restore = ["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file];
+    assert_eq!(others[0].ok(&restore), "Snapshot Restored\n", "whichever server is asked");
+    first.0.kill();
+    eventually("another leads", || leader(&others[0]).filter(|leader| *leader != first.0.address));
+    for server in &others {
+        assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "from-elsewhere");
+    }
+    others[1].ok(&["var", "put", "b", "k=v"]);
+}
+
+/// Gives the machine another address on the wire, and the agent on it a configuration with that.
+pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
+    agent.kill();
+    let (old, new) = (format!("{}/24", agent.address), format!("{address}/24"));
+    for change in [["addr", "del", &old], ["addr", "add", &new]] {
+        let mut ip = std::process::Command::new("ip");
+        assert!(agent.on(|| ip.args(change).args(["dev", "lan"]).status().unwrap()).success());
+    }
+    address.clone_into(&mut agent.address);
+    agent.configure(&lan.authority.certify(&agent.dir.join("tls"), "server.global.nomad"), more);
+    agent.launch();
+}
+
+#[test]
+fn servers_that_move_are_the_same_servers() {
+    let Some(lan) = Lan::new("servers_that_move_are_the_same_servers") else { return };
+    let mut one = lan.agent("server", "server {\n  enabled = true\n}");
+    one.launch();
+    one.answers();
+    let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
+    others.iter_mut().for_each(Agent::launch);
+    assert!(one.ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
+    one.ok(&["var", "put", "a", "k=v"]);
+    let known = |agent: &Agent, addresses: [&str; 3]| {
+        eventually(&format!("all are known at {addresses:?}"), || {
+            let out = agent.cli(&["operator", "raft", "list-peers"]);
+            let peers = String::from_utf8_lossy(&out.stdout).into_owned();
+            addresses.iter().all(|address| peers.contains(&format!("{address}:4647"))).then_some(())
+        });
+    };
+    // One that follows, and the one that leads: two of three always know where each other is.
+    move_to(&lan, &mut others[0], "10.88.0.102", JOINS);
+    known(&others[1], ["10.88.0.1", "10.88.0.102", "10.88.0.3"]);
+    move_to(&lan, &mut one, "10.88.0.101", "server {\n  enabled = true\n}");
+    known(&others[1], ["10.88.0.101", "10.88.0.102", "10.88.0.3"]);
+    for server in [&one, &others[0], &others[1]] {
+        assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");
+        assert_eq!(votes(server), (3, 0));
+    }
+
+    // All at once: nobody is where another knows it, but for what their configuration says.
+    let joins = JOINS.replace("10.88.0.1", "10.88.0.201");
+    let [two, three] = &mut others;
+    let mut servers = [&mut one, two, three];
+    for server in &mut servers {
+        server.kill();
+    }
+    for (number, server) in (201..).zip(&mut servers) {
+        move_to(&lan, server, &format!("10.88.0.{number}"), &joins);
+    }
+    for server in &servers {
+        known(server, ["10.88.0.201", "10.88.0.202", "10.88.0.203"]);
+        assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");
+    }
+
+    // And where nobody's configuration says it, their owner does.
+    for server in &mut servers {
+        server.kill();
+    }
+    for (number, server) in (211..).zip(&mut servers) {
+        move_to(&lan, server, &format!("10.88.0.{number}"), &joins);
+    }
+    for server in &servers[1..] {
+        // The port that Nomad's people know.
+        let join = ["server", "join", "10.88.0.211:4648"];
+        eventually("it looks there", || server.cli(&join).status.success().then_some(()));
+    }
+    for server in &servers {
+        known(server, ["10.88.0.211", "10.88.0.212", "10.88.0.213"]);
+        assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");
+    }
+
+    // Or a file, the same on all, as Nomad's documentation has it.
+    let peer = |number| {
+        format!(
+            r#"{{"id": "adf4238a-{number}", "address": "10.88.0.{number}:4647", "non_voter": false}}"#
+        )
+    };
+    let peers = format!("[{}, {}, {}]", peer(221), peer(222), peer(223));
+    for server in &mut servers {
+        server.kill();
+        let directory = server.dir.join("data/server/raft");
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("peers.json"), &peers).unwrap();
+    }
+    for (number, server) in (221..).zip(&mut servers) {
+        move_to(&lan, server, &format!("10.88.0.{number}"), &joins);
+    }
+    for server in servers {
+        known(server, ["10.88.0.221", "10.88.0.222", "10.88.0.223"]);
+        assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");
+        assert!(!server.dir.join("data/server/raft/peers.json").exists());
+    }
+}

@@ -1,0 +1,43 @@
+//! A server that answers and is not well: its disk is full.
+
+use super::cluster::three;
+use super::resize::leader;
+use crate::e2e::eventually;
+use crate::e2e::resource_exhaustion::Disk;
+
+#[test]
+fn a_leader_without_room_lets_another_lead() {
+    let Some(lan) = super::harness::Lan::new("a_leader_without_room_lets_another_lead") else {
+        return;
+    };
+    // Before the servers: it goes after them.
+    let disk = Disk::new();
+    let mut servers = three(&lan);
+    let small = &mut servers[1];
+    small.kill();
+    let data = small.dir.join("data/server");
+    let moved =
+        std::process::Command::new("cp").arg("-a").arg(data.join(".")).arg(disk.path()).status();
+    assert!(moved.unwrap().success());
+    std::fs::remove_dir_all(&data).unwrap();
+    std::os::unix::fs::symlink(disk.path(), &data).unwrap();
+    small.launch();
+    let (address, small) = (servers[1].address.clone(), &servers[1]);
+    eventually("it leads", || {
+        let at = format!("{address}:4647");
+        drop(servers[0].cli(&["operator", "raft", "transfer-leadership", "-peer-address", &at]));
+        leader(small).filter(|leader| *leader == address)
+    });
+    servers[0].ok(&["var", "put", "a", "k=v"]);
+
+    disk.fill();
+    eventually("another leads", || leader(&servers[0]).filter(|leader| *leader != address));
+    eventually("what is new is written", || {
+        servers[2].cli(&["var", "put", "b", "k=v"]).status.success().then_some(())
+    });
+    eventually("it is known why", || {
+        let health = servers[0].cli(&["operator", "autopilot", "health"]);
+        let health = String::from_utf8_lossy(&health.stdout).into_owned();
+        (health.contains("Healthy: false") && health.contains("is full")).then_some(())
+    });
+}
