@@ -1,17 +1,21 @@
-//! Jobs registered and evaluated a second, and reads a second, over HTTP connections that are kept:
-//! `cargo bench --bench api [-- <directory> [<rounds>]]`, as root.
+//! Measures job registrations (with evaluation) and reads per second over keep-alive HTTP
+//! connections.
 //!
-//! The agent is the real binary with its data on disk and every write synced. A job is a service of one group
-//! whose count is zero, so that it is evaluated and nothing is placed; it counts when its evaluation is complete.
-//! Beside it, in the same round, raw SQLite commits of the same job on the same disk. The clients run on the same
-//! processors as the agent. The disk has a write budget on many machines: the runs are short, take turns and rest.
+//! Run as root: `cargo bench --bench api [-- <directory> [<rounds>]]`.
 //!
-//! Where `NOMAD_BINARY` names Nomad, it does the same in each round; else its figures are those of another day.
+//! The agent is the real binary, with its data on disk and every write synced. Each job is a
+//! service with one group of count zero, so it is evaluated but places nothing. It counts once its
+//! evaluation is complete. The baseline, in the same round, is raw SQLite commits of the same job
+//! on the same disk. Clients share the CPUs with the agent. Many disks throttle sustained writes,
+//! so runs are short, interleaved and separated by pauses.
+//!
+//! If `NOMAD_BINARY` is set, Nomad runs the same workload in each round. Otherwise previously
+//! recorded Nomad figures are shown.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/agent.rs"]
@@ -34,30 +38,30 @@ use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
 
-/// How long one run takes.
+/// Duration of one run.
 const LIMIT: Duration = Duration::from_secs(2);
-/// Before each.
+/// Pause before each run.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// One kind of work, measured once a round.
+/// One workload and its measurements, one per round.
 struct Series {
     name: &'static str,
     work: Work,
-    /// What Nomad does of it a second on such a machine.
+    /// Nomad's previously recorded rate per second on comparable hardware.
     nomad: Option<f64>,
-    /// What it did in each round of this run, if it took part.
+    /// Nomad's rate in each round of this run, if it was measured.
     nomad_rates: Vec<f64>,
     least: Option<f64>,
     rates: Vec<f64>,
     ms: Vec<f64>,
-    /// Processor time of the agent, microseconds for each: hardly changed by what else the machine does.
+    /// Agent CPU time per operation, in microseconds. Largely unaffected by other load on the host.
     cpu_us: Vec<f64>,
 }
 
 #[derive(Clone, Copy)]
 enum Work {
     RawSqlite,
-    /// As fast as that many clients are answered; over when all that was registered is evaluated.
+    /// This many clients register jobs back to back. The run ends when all jobs are evaluated.
     Register(usize),
     /// One client that waits for each evaluation before it registers the next job.
     RegisterAndWait,
@@ -101,12 +105,12 @@ fn main() {
     print(&all);
     println!(
         "Nomad was measured {}.",
-        if nomad.is_some() { "in this run" } else { "on another day" }
+        if nomad.is_some() { "in this run" } else { "in an earlier run" }
     );
     if let Some(commits) = quantile(&all[0].rates, 0.5) {
         println!(
-            "One client waits for one commit after the other: on this disk no server that syncs could register more \
-             than {commits:.0} jobs a second for it."
+            "A single client commits sequentially, so on this disk no server that syncs can \
+             register more than {commits:.0} jobs per second for it."
         );
     }
 }
@@ -124,7 +128,7 @@ fn series() -> Vec<Series> {
     };
     let (own, nodes) = ("/v1/agent/self", "/v1/nodes");
     vec![
-        one("raw SQLite FULL, a job a commit", Work::RawSqlite, None, None),
+        one("raw SQLite FULL, one job per commit", Work::RawSqlite, None, None),
         one("register and evaluate, 1 client", Work::Register(1), Some(360.0), Some(2000.0)),
         one("register and evaluate, 16 clients", Work::Register(16), Some(538.0), Some(5000.0)),
         one("register, wait for its evaluation, 1 client", Work::RegisterAndWait, None, None),
@@ -136,13 +140,13 @@ fn series() -> Vec<Series> {
 fn print(all: &[Series]) {
     table::head(&[
         "",
-        "a second",
+        "per second",
         "p50 ms",
         "p99 ms",
-        "agent's processor, µs each",
-        "to raw SQLite, same round",
-        "Nomad, a second",
-        "to Nomad",
+        "agent CPU, µs each",
+        "ratio to raw SQLite, same round",
+        "Nomad, per second",
+        "ratio to Nomad",
         "budget",
     ]);
     for one in all {
@@ -180,7 +184,7 @@ fn job(id: &str) -> String {
     json!({ "Job": { "ID": id, "Name": id, "Type": "service", "TaskGroups": [group] } }).to_string()
 }
 
-#[expect(clippy::cast_precision_loss, reason = "counts of a benchmark are small")]
+#[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
 fn number(count: usize) -> f64 {
     count as f64
 }
@@ -189,7 +193,7 @@ fn a_second(count: usize, took: Duration) -> f64 {
     number(count) / took.as_secs_f64()
 }
 
-/// Processor time of the agent so far (proc(5), fields 14 and 15 of `stat`), in microseconds.
+/// Returns the agent's total CPU time in microseconds (proc(5), fields 14 and 15 of `stat`).
 fn cpu_us(agent: &Agent) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", agent.child.id())).unwrap();
     let after = stat.rsplit_once(") ").map(|(_, after)| after).unwrap();
@@ -219,7 +223,7 @@ fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
     let begun = monotonic();
     let ms = together(clients, |client| {
         let (mut wire, mut ms, mut last) = (agent.wire(), Vec::new(), String::new());
-        // The clients take their time from the agent's processors: the job is written once.
+        // Serialize the job only once, because the clients compete with the agent for CPU.
         let pattern = job(&format!("bench-{serial}-{client}-#"));
         while begun.elapsed() < LIMIT {
             let body = pattern.replace('#', &ms.len().to_string());
@@ -231,9 +235,9 @@ fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
         ms
     });
     let mut took = begun.elapsed();
-    // The last of each client is evaluated; should another one still wait, it counts.
+    // Each client's last job is evaluated. Time spent waiting for any other evaluation counts too.
     let mut wire = agent.wire();
-    eventually("all is evaluated", || {
+    eventually("all evaluations are complete", || {
         let open = wire.get("/v1/evaluations?per_page=1&filter=Status!=%22complete%22").json();
         let is_done = open.as_array().is_none_or(Vec::is_empty);
         if !is_done {
@@ -244,12 +248,12 @@ fn register(agent: &Agent, clients: usize, serial: usize) -> (f64, Vec<f64>) {
     (a_second(ms.len(), took), ms)
 }
 
-/// Registers a job and returns its evaluation.
+/// Registers a job and returns its evaluation ID.
 fn submit(wire: &mut Wire<TcpStream>, body: &str) -> String {
     wire.ask("PUT", "/v1/jobs", body).json()["EvalID"].as_str().unwrap().to_owned()
 }
 
-/// Waits by blocking queries until an evaluation is complete.
+/// Waits for an evaluation to complete, using blocking queries.
 fn wait_for(wire: &mut Wire<TcpStream>, eval: &str) {
     let mut index = 0;
     loop {
@@ -288,7 +292,7 @@ fn read(agent: &Agent, path: &str, clients: usize) -> (f64, Vec<f64>) {
     (a_second(ms.len(), begun.elapsed()), ms)
 }
 
-/// Runs `work` in that many threads at once and puts together what they measured.
+/// Runs `work` on `clients` threads and concatenates their measurements.
 fn together(clients: usize, work: impl Fn(usize) -> Vec<f64> + Sync) -> Vec<f64> {
     std::thread::scope(|scope| {
         let work = &work;

@@ -1,14 +1,17 @@
-//! Committed writes a second of three servers, and how long nobody can write when the one that leads is killed; beside
-//! three of etcd's on the same disk in the same run: `cargo bench --bench cluster [-- <directory> [<rounds>]]`.
+//! Measures committed writes per second of three servers, and write unavailability after the leader
+//! is killed. The baseline is a three-member etcd cluster on the same disk in the same run.
 //!
-//! Each client writes keys of its own, 256 bytes each, over a connection that it keeps to whoever leads: stead's variables
-//! over HTTP, etcd's keys over gRPC. Both sync what a majority must have. Servers and clients share the processors of one
-//! machine, and the runs take turns and rest.
+//! Run with `cargo bench --bench cluster [-- <directory> [<rounds>]]`.
+//!
+//! Each client writes its own keys, with 256-byte values, over a persistent connection to the
+//! leader: stead variables over HTTP, etcd keys over gRPC. Both systems sync on a majority before
+//! they acknowledge. Servers and clients share the CPUs of one host. Runs are interleaved and
+//! separated by pauses.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/servers.rs"]
@@ -26,13 +29,13 @@ use stead_sys::clock::monotonic;
 use table::{head, judge, row, show};
 use times::{millis, quantile, ratio};
 
-/// How long one run takes.
+/// Duration of one run.
 const LIMIT: Duration = Duration::from_secs(3);
 const CLIENTS: [usize; 2] = [1, 64];
-/// What etcd does at 64 clients, stead is to do at least.
+/// Target: stead's throughput at 64 clients as a ratio of etcd's.
 const LEAST: f64 = 1.0;
 
-/// What was found of one kind at one number of clients.
+/// Measurements of one system at one client count.
 #[derive(Default)]
 struct Series {
     rates: Vec<f64>,
@@ -77,7 +80,7 @@ fn main() {
 }
 
 fn print(kinds: &[Kind], found: &[Vec<Series>], gaps: &[Vec<f64>]) {
-    head(&["", "a second", "p50 ms", "p99 ms", "to etcd, same round", "budget"]);
+    head(&["", "per second", "p50 ms", "p99 ms", "ratio to etcd, same round", "budget"]);
     let etcd = kinds.iter().position(|kind| *kind == Kind::Etcd);
     for (which, (kind, series)) in kinds.iter().zip(found).enumerate() {
         for (at, (clients, one)) in CLIENTS.iter().zip(series).enumerate() {
@@ -100,7 +103,7 @@ fn print(kinds: &[Kind], found: &[Vec<Series>], gaps: &[Vec<f64>]) {
     }
     for (kind, gaps) in kinds.iter().zip(gaps) {
         row(&[
-            format!("{}, no write after the leader's death", kind.name()),
+            format!("{}, write gap after the leader is killed", kind.name()),
             String::new(),
             show(quantile(gaps, 0.5)),
             show(quantile(gaps, 0.99)),
@@ -114,12 +117,13 @@ fn print(kinds: &[Kind], found: &[Vec<Series>], gaps: &[Vec<f64>]) {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "counts of a benchmark are small")]
+#[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
 fn number(count: usize) -> f64 {
     count as f64
 }
 
-/// As many clients at once as said, each as fast as it is answered.
+/// Runs `clients` concurrent writers back to back. Returns the latency of each write in
+/// milliseconds.
 async fn write(servers: &Servers, leader: usize, clients: usize, round: usize) -> Vec<f64> {
     let mut writers = Vec::new();
     for _ in 0..clients {
@@ -139,7 +143,8 @@ async fn write(servers: &Servers, leader: usize, clients: usize, round: usize) -
     futures::future::join_all(each).await.into_iter().flatten().collect()
 }
 
-/// Kills the leader and gives the milliseconds until another server has taken a write. Starts it again.
+/// Kills the leader and returns the milliseconds until another server accepts a write. Then
+/// restarts it.
 async fn lose_leader(servers: &mut Servers) -> f64 {
     let leader = servers.leader();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
@@ -148,15 +153,15 @@ async fn lose_leader(servers: &mut Servers) -> f64 {
     let gap = 'written: loop {
         for other in others {
             let tried = async { servers.writer(other).await?.put("bench/lost").await };
-            // A server that still waits for a leader may keep the question.
+            // A server that is still waiting for a leader may hold the request.
             let tried = tokio::time::timeout(Duration::from_millis(100), tried).await;
             if matches!(tried, Ok(Ok(()))) {
                 break 'written millis(begun.elapsed());
             }
         }
-        assert!(begun.elapsed() < Duration::from_mins(1), "nobody leads");
+        assert!(begun.elapsed() < Duration::from_mins(1), "no leader was elected");
     };
     servers.launch(leader);
-    eventually("it is back", || servers.is_well().then_some(()));
+    eventually("the killed server has rejoined", || servers.is_well().then_some(()));
     gap
 }

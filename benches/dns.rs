@@ -1,12 +1,15 @@
-//! How many questions about names one core answers: `cargo bench --bench dns [-- <directory> [<seconds>]]`.
+//! Measures DNS queries answered per second and core.
 //!
-//! One client asks the real agent over UDP and keeps some questions under way. What counts is the agent's own processor time, so
-//! the client and the rest of the machine do not spoil the figure. How long one question takes is compared with a bare echo.
+//! Run with `cargo bench --bench dns [-- <directory> [<seconds>]]`.
+//!
+//! One client queries the real agent over UDP and keeps a window of queries in flight. The rate is
+//! relative to the agent's own CPU time, so the client and other load do not distort it.
+//! Single-query latency is compared with a bare UDP echo.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/agent.rs"]
@@ -28,11 +31,11 @@ use stead_sys::clock::monotonic;
 use table::{head, judge, load, row, show};
 use times::{millis, quantile, ratio};
 
-/// Answers a second and core.
+/// Target: responses per second and core.
 const BUDGET: f64 = 20_000.0;
-/// Questions under way at a time.
+/// Number of queries in flight.
 const WINDOW: u16 = 64;
-/// Instances of the larger service.
+/// Number of instances of the larger service.
 const MANY: usize = 20;
 
 const A: u16 = 1;
@@ -57,16 +60,16 @@ fn main() {
     head(&[
         "asked",
         "answers/s",
-        "answers/s of a core",
+        "answers/s per core",
         "budget",
-        "one alone, p50 ms",
+        "single query, p50 ms",
         "p99",
-        "to an echo",
+        "ratio to UDP echo",
     ]);
     for (what, name, kind) in [
         ("A, 1 instance", "one", A),
         ("SRV, 20 instances", "many", SRV),
-        ("a name that nobody has", "none", A),
+        ("unknown name", "none", A),
     ] {
         rest(Duration::from_millis(500));
         let question = question(name, kind);
@@ -85,7 +88,7 @@ fn main() {
     load("after");
 }
 
-/// Waits until a service has so many instances.
+/// Waits until a service has `count` instances.
 fn wait_until_listed(agent: &Agent, name: &str, count: usize) {
     let (mut wire, mut index) = (agent.wire(), 0);
     loop {
@@ -97,7 +100,7 @@ fn wait_until_listed(agent: &Agent, name: &str, count: usize) {
     }
 }
 
-/// Milliseconds that each of many answers takes, one after the other.
+/// Returns the latencies of sequential queries, in milliseconds.
 fn alone(socket: &UdpSocket, question: &[u8]) -> Vec<f64> {
     let answer = |_| {
         let begun = monotonic();
@@ -107,7 +110,7 @@ fn alone(socket: &UdpSocket, question: &[u8]) -> Vec<f64> {
     (0..2000).map(answer).collect()
 }
 
-/// The same for a thread that sends back what it gets.
+/// Returns the same latencies for a UDP echo thread.
 fn echo(question: &[u8]) -> Vec<f64> {
     let server = UdpSocket::bind("127.0.0.1:0").unwrap();
     let client = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -124,7 +127,7 @@ fn echo(question: &[u8]) -> Vec<f64> {
     echo
 }
 
-/// Answers a second, and for each second that the agent ran.
+/// Returns responses per second of wall time, and per second of agent CPU time.
 fn rates(agent: &Agent, socket: &UdpSocket, question: &[u8], time: Duration) -> [Option<f64>; 2] {
     let (begun, before) = (monotonic(), processor_time(agent));
     for _ in 0..WINDOW {
@@ -132,7 +135,7 @@ fn rates(agent: &Agent, socket: &UdpSocket, question: &[u8], time: Duration) -> 
     }
     let (mut answers, mut buffer) = (0_u32, [0; 2048]);
     while begun.elapsed() < time {
-        // One that is lost is replaced.
+        // Send a new query even after a timeout, to replace the lost one.
         answers += u32::from(socket.recv(&mut buffer).is_ok());
         socket.send(question).unwrap();
     }
@@ -143,15 +146,15 @@ fn rates(agent: &Agent, socket: &UdpSocket, question: &[u8], time: Duration) -> 
     [elapsed, ran].map(|seconds| (seconds > 0.0).then(|| f64::from(answers) / seconds))
 }
 
-/// Seconds that the agent ran.
+/// Returns the agent's total CPU time in seconds.
 fn processor_time(agent: &Agent) -> f64 {
     let text = std::fs::read_to_string(format!("/proc/{}/stat", agent.child.id())).unwrap();
     let fields: Vec<&str> = text.rsplit(") ").next().unwrap().split(' ').collect();
-    // proc_pid_stat(5): the 14th and 15th field, in hundredths of a second.
+    // `proc_pid_stat(5)`: fields 14 and 15, in hundredths of a second.
     fields[11..13].iter().map(|ticks| ticks.parse::<f64>().unwrap() / 100.0).sum()
 }
 
-/// How many answers there are; none when there is no such name, or no answer.
+/// Sends a query and returns the number of answer records, or `None` on a timeout.
 fn ask(socket: &UdpSocket, question: &[u8]) -> Option<u16> {
     socket.send(question).unwrap();
     let mut answer = [0; 2048];
@@ -160,7 +163,7 @@ fn ask(socket: &UdpSocket, question: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([answer[6], answer[7]]))
 }
 
-/// With EDNS, so that a datagram holds more than 512 bytes.
+/// Builds a query with EDNS, so that the response may exceed 512 bytes.
 fn question(service: &str, kind: u16) -> Vec<u8> {
     let mut packet = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1];
     for label in [service, "default", "service", "stead"] {
@@ -173,7 +176,7 @@ fn question(service: &str, kind: u16) -> Vec<u8> {
     packet
 }
 
-/// A service with so many instances that do nothing.
+/// Returns a service job with `count` idle instances.
 fn job(id: &str, count: usize) -> String {
     let task = json!({
         "Name": "main",

@@ -1,14 +1,16 @@
-//! The memory of all that stays beside the tasks, for so many running ones, beside Docker and Podman with the same
-//! image: `cargo bench --bench footprint [-- <directory> [<most tasks>]]`, as root.
+//! Measures the memory overhead of running tasks, compared with Docker and Podman on the same
+//! image.
 //!
-//! Memory is PSS from `/proc/<pid>/smaps_rollup`: pages that processes share are counted once. Of stead it is the
-//! agent and the shims; of Docker dockerd, containerd, its shims and docker-proxy; of Podman conmon. The tasks
-//! themselves are not in it. Containers are on the bridge with one published port.
+//! Run as root: `cargo bench --bench footprint [-- <directory> [<max tasks>]]`.
+//!
+//! Memory is PSS from `/proc/<pid>/smaps_rollup`, so shared pages count once. It covers the agent
+//! and shims for stead; dockerd, containerd, its shims and docker-proxy for Docker; and conmon for
+//! Podman. The tasks themselves are excluded. Containers use the bridge with one published port.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/agent.rs"]
@@ -35,10 +37,10 @@ use jobs::{Work, job, submit, wait_until};
 use peers::{Kind, Peer};
 use table::{judge, row, show};
 
-/// Megabytes of the processes beside the tasks, by program.
+/// Memory in megabytes, by program name.
 type Memory = BTreeMap<String, f64>;
 
-/// What was found for each count of running tasks.
+/// Memory by number of running tasks.
 type Found = BTreeMap<usize, Memory>;
 
 const PEER_MOST: usize = 20;
@@ -60,7 +62,7 @@ fn main() {
     let names: Vec<String> = counts.iter().map(|count| format!("{count} tasks, MB")).collect();
     let mut head = vec![""];
     head.extend(names.iter().map(String::as_str));
-    head.extend(["each more, MB", "of which with most tasks", "budget"]);
+    head.extend(["per task, MB", "breakdown at the highest count", "budget"]);
     table::head(&head);
     print("stead, container, bridge and port", Some(&container), &counts, Some(1.0));
     print("stead, raw_exec", Some(&raw_exec), &counts, Some(0.6));
@@ -89,7 +91,8 @@ fn print(name: &str, found: Option<&Found>, counts: &[usize], each: Option<f64>)
     row(&cells);
 }
 
-/// An agent of its own for each kind of work: what earlier tasks left in its memory would count.
+/// Measures stead. Each workload gets a new agent, because memory retained from earlier tasks would
+/// count.
 fn own(parent: &Path, work: Work<'_>, counts: &[usize]) -> Found {
     let agent = Agent::start(parent);
     let mut wire = agent.wire();
@@ -122,7 +125,7 @@ fn beside(peer: &Peer, counts: &[usize]) -> Found {
     found
 }
 
-/// What is only needed to start is over by then.
+/// Waits for start-up processes and allocations to go away.
 fn settle() {
     rest(Duration::from_secs(3));
 }
@@ -132,7 +135,7 @@ fn add(mut sum: Memory, (program, size): (String, f64)) -> Memory {
     sum
 }
 
-/// The program of a process and its share of memory in megabytes; `None` when it is gone.
+/// Returns a process's program name and PSS in megabytes, or `None` if it has exited.
 fn memory(pid: u32) -> Option<(String, f64)> {
     let rollup = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
     let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
@@ -142,7 +145,7 @@ fn memory(pid: u32) -> Option<(String, f64)> {
     Some((program, kib * 1024.0 / 1e6))
 }
 
-/// The shims of the tasks below `dir`.
+/// Returns the PIDs of the shims whose task is below `dir`.
 fn shims(dir: &Path) -> Vec<u32> {
     let dir = dir.canonicalize().unwrap();
     let is_ours = |pid: &u32| {

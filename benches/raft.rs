@@ -1,14 +1,16 @@
-//! Committed writes a second of one server, beside raw SQLite commits and raw fdatasync on the same disk in
-//! the same run: `cargo bench --bench raft [-- <directory> [<rounds>]]`.
+//! Measures committed writes per second of a single server. The baselines are raw SQLite commits
+//! and raw fdatasync on the same disk in the same run.
 //!
-//! A write is a command of about 300 bytes that changes one row, and counts when it is synced and applied.
-//! The disk has a write budget on many machines, so the runs are short, take turns and rest; ratios are
-//! taken within a round.
+//! Run with `cargo bench --bench raft [-- <directory> [<rounds>]]`.
+//!
+//! A write is a command of about 300 bytes that changes one row. It counts once it is synced and
+//! applied. Many disks throttle sustained writes, so runs are short, interleaved and separated by
+//! pauses. Ratios are computed within a round.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/table.rs"]
@@ -33,17 +35,17 @@ use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
 
-/// One way to write, measured once a round.
+/// One write method and its measurements, one per round.
 struct Series {
     name: &'static str,
     rates: Vec<f64>,
     ms: Vec<f64>,
     note: String,
-    /// The least it should do for each commit of raw SQLite.
+    /// Target throughput as a ratio of raw SQLite commits.
     least: Option<f64>,
 }
 
-/// What one round found: writes, the time they took together, and each.
+/// Result of one run: number of writes, total time and individual latencies.
 struct Run {
     count: u64,
     took: Duration,
@@ -63,7 +65,7 @@ impl Series {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "counts of a benchmark are small")]
+#[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
 fn number(count: u64) -> f64 {
     count as f64
 }
@@ -81,8 +83,8 @@ fn main() {
     let (server, opened) = runtime.block_on(start(dir.path()));
     let names = [
         ("4 KiB write and fdatasync", None),
-        ("raw SQLite FULL, 1 row a commit", None),
-        ("raw SQLite FULL, 64 rows a commit", None),
+        ("raw SQLite FULL, 1 row per commit", None),
+        ("raw SQLite FULL, 64 rows per commit", None),
         ("stead, 1 writer", Some(0.7)),
         ("stead, 8 writers", None),
         ("stead, 64 writers", Some(15.0)),
@@ -107,22 +109,23 @@ fn main() {
     table::load("after");
     print(&all);
     println!(
-        "first start: open, lead, first write: {opened:.1?}; again, with {rows} rows: {reopened:.1?}"
+        "open, election and first write: {opened:.1?} on first start; {reopened:.1?} on \
+         restart with {rows} rows"
     );
 }
 
-/// Lets the disk catch its breath; many have a budget for writes.
+/// Pauses between runs, because many disks throttle sustained writes.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a benchmark waits for a machine, not for a condition"
+    reason = "a fixed pause between runs, not a wait for a condition"
 )]
 fn rest() {
     std::thread::sleep(Duration::from_millis(300));
 }
 
 fn print(all: &[Series]) {
-    let to_raw = "to raw SQLite of 1 row, same round";
-    table::head(&["", "a second", "p50 ms", "p99 ms", to_raw, "budget", ""]);
+    let to_raw = "ratio to raw SQLite with 1 row, same round";
+    table::head(&["", "per second", "p50 ms", "p99 ms", to_raw, "budget", ""]);
     for one in all {
         let to_raw = ratio(&one.rates, &all[RAW].rates);
         row(&[
@@ -137,7 +140,7 @@ fn print(all: &[Series]) {
     }
 }
 
-/// 4 KiB written and synced, one after another, in a file that grows.
+/// Appends 4 KiB and syncs, repeatedly.
 fn synced_file(dir: &Path, limit: Duration) -> Run {
     let mut file = OpenOptions::new().create(true).append(true).open(dir.join("synced")).unwrap();
     let begun = monotonic();
@@ -231,13 +234,13 @@ async fn load(server: &RaftHandle, writers: u64, limit: Duration) -> Run {
     let synced = after.transactions - before.transactions;
     let cpu_us = cpu().checked_sub(worked).unwrap().as_secs_f64() * 1e6 / number(written.max(1));
     let note = format!(
-        "{:.1} writes a sync, {cpu_us:.0} µs of processor a write",
+        "{:.1} writes per sync, {cpu_us:.0} µs of CPU per write",
         number(written) / number(synced.max(1))
     );
     Run { count: written, took, ms, note }
 }
 
-/// Processor time of this process so far.
+/// Returns the total CPU time of this process.
 fn cpu() -> Duration {
     use nix::sys::time::TimeValLike as _;
     let usage = nix::sys::resource::getrusage(nix::sys::resource::UsageWho::RUSAGE_SELF).unwrap();

@@ -1,13 +1,17 @@
-//! How soon containers run again after a reboot, at this machine's own speed: `cargo bench --bench reboot [-- <directory> [<jobs>
-//! [<rounds>]]]`, as root. `tests/vm/reboot.sh` reboots a whole Debian, beside Podman, but without kvm all of it is many times slower.
+//! Measures how soon containers run again after a simulated reboot, at native speed.
 //!
-//! A boot is a set of namespaces with an empty `/run` and a boot id of its own, and ends as by a power cut: every process is killed, and
-//! mounts, links and rules go with them. The whole machine's page cache is then dropped. Only the tasks' empty cgroups stay.
+//! Run as root: `cargo bench --bench reboot [-- <directory> [<jobs>
+//! [<rounds>]]]`. `tests/vm/reboot.sh` reboots a full Debian VM and compares with Podman, but is
+//! many times slower without KVM.
+//!
+//! A boot is a set of namespaces with an empty `/run` and its own boot ID. It ends like a power
+//! failure: every process is killed, which removes the mounts, links and firewall rules. The host's
+//! entire page cache is then dropped. Only the tasks' empty cgroups remain.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/agent.rs"]
@@ -43,7 +47,8 @@ use stead_sys::command::command;
 use table::{judge, row, show};
 use times::quantile;
 
-/// Runs the `stead` beside it as the first process of a boot. SIGUSR1 cuts the power.
+/// Script that runs the adjacent `stead` binary as PID 1 of a simulated boot. SIGUSR1 simulates a
+/// power failure.
 const BOOT: &str = r#"#!/bin/sh
 unshare --pid --fork --mount-proc sh -ec '
   mount -t tmpfs run /run
@@ -64,7 +69,7 @@ fn main() {
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let place = dir.path().canonicalize().unwrap();
     let image = image::make(&place);
-    // Only others need it.
+    // Only the Docker and Podman benchmarks need the archive.
     std::fs::remove_file(&image.archive).unwrap();
     let boot = place.join("boot");
     std::fs::write(&boot, BOOT).unwrap();
@@ -82,19 +87,20 @@ fn main() {
     let seconds: Vec<f64> = (0..rounds).map(|_| reboot(&mut agent, &boot, count)).collect();
     table::load("after");
     println!("{count} jobs of a container with bridge and port, {rounds} reboots");
-    table::head(&["from the start of the agent", "p50 s", "most", "budget"]);
+    table::head(&["from agent start", "p50 s", "most", "budget"]);
     let most = quantile(&seconds, 1.0);
     let budget = judge('≤', 5.0, most);
-    row(&["until all run".to_owned(), show(quantile(&seconds, 0.5)), show(most), budget]);
+    row(&["until all tasks run".to_owned(), show(quantile(&seconds, 0.5)), show(most), budget]);
 }
 
-/// Moves this thread, and what it starts, to a network that has nothing but loopback.
+/// Moves this thread and its future children to a new network namespace with only loopback.
 fn new_network() {
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     assert!(command("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
 }
 
-/// Cuts the power, boots, and says after how many seconds the last of `count` tasks had begun.
+/// Simulates a power failure and a boot. Returns the seconds until the last of `count` tasks
+/// started.
 fn reboot(agent: &mut Agent, boot: &Path, count: usize) -> f64 {
     rest(Duration::from_secs(2));
     kill(Pid::from_raw(i32::try_from(agent.child.id()).unwrap()), Signal::SIGUSR1).unwrap();
@@ -104,7 +110,7 @@ fn reboot(agent: &mut Agent, boot: &Path, count: usize) -> f64 {
     std::fs::write("/proc/sys/vm/drop_caches", "3").unwrap();
     let began = Timestamp::now();
     agent.child = launch(boot.as_os_str(), &agent.dir.path().canonicalize().unwrap());
-    let last = eventually("all run again", || {
+    let last = eventually("all tasks run again", || {
         let allocs = Wire::tcp(&agent.address).ok()?.get("/v1/allocations").json();
         let starts = allocs.as_array()?.iter().filter_map(running_since);
         let starts: Vec<Timestamp> = starts.filter(|start| *start > began).collect();

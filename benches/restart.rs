@@ -1,13 +1,14 @@
-//! An agent that is killed and started again beside its running tasks: `cargo bench --bench restart [-- <directory>
-//! [<tasks> [<rounds>]]]`, as root.
+//! Measures the recovery of an agent that is killed and restarted while its tasks keep running.
 //!
-//! Measured is from the start of the process: until the one server leads, and until every allocation is in the agent's
-//! hands again, so that it tells what its tasks use.
+//! Run as root: `cargo bench --bench restart [-- <directory> [<tasks> [<rounds>]]]`.
+//!
+//! Times run from process start until the single server is the leader, and until the agent has
+//! reattached to every allocation.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/agent.rs"]
@@ -35,7 +36,7 @@ use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
 
-/// Nomad 2.0.6 with 100 tasks on such a machine, in milliseconds.
+/// Recorded times of Nomad 2.0.6 with 100 tasks on comparable hardware, in milliseconds.
 const NOMAD: [f64; 2] = [1580.0, 1750.0];
 
 fn main() {
@@ -45,7 +46,7 @@ fn main() {
     let rounds = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(5);
     let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(&parent).unwrap();
     let image = image::make(&dir.path().canonicalize().unwrap());
-    // Only others need it.
+    // Only the Docker and Podman benchmarks need the archive.
     std::fs::remove_file(&image.archive).unwrap();
     let works = [
         ("raw_exec", Work::Command { driver: "raw_exec" }),
@@ -54,10 +55,10 @@ fn main() {
     table::load("before");
     let found = works.map(|(name, work)| (name, measure(&parent, work, tasks, rounds)));
     table::load("after");
-    println!("{tasks} running tasks, {rounds} restarts; from the start of the agent's process");
-    table::head(&["until", "tasks", "p50 ms", "most", "to Nomad with 100", "budget"]);
+    println!("{tasks} running tasks, {rounds} restarts; measured from agent start");
+    table::head(&["until", "tasks", "p50 ms", "most", "ratio to Nomad with 100 tasks", "budget"]);
     for (kind, found) in found {
-        let names = ["the server leads", "all tasks are in hand"];
+        let names = ["the server is leader", "all tasks are reattached"];
         for (((name, all), nomad), budget) in names.iter().zip(&found).zip(NOMAD).zip([50.0, 500.0])
         {
             let middle = quantile(all, 0.5);
@@ -73,7 +74,7 @@ fn main() {
     }
 }
 
-/// Milliseconds until the server led and until all tasks were in hand, of each round.
+/// Returns the milliseconds until leadership and until all tasks are reattached, for each round.
 fn measure(parent: &Path, work: Work<'_>, tasks: usize, rounds: usize) -> [Vec<f64>; 2] {
     let mut agent = Agent::start(parent);
     let mut wire = agent.wire();
@@ -95,7 +96,8 @@ fn id(alloc: &Value) -> Option<&str> {
     alloc["ID"].as_str()
 }
 
-/// Kills the agent, starts it, and says after how many milliseconds it had come how far.
+/// Kills and restarts the agent. Returns the milliseconds until leadership and until all tasks are
+/// reattached.
 fn restart(agent: &mut Agent, ids: &[&str]) -> [f64; 2] {
     agent.child.kill().unwrap();
     agent.child.wait().unwrap();
@@ -103,7 +105,7 @@ fn restart(agent: &mut Agent, ids: &[&str]) -> [f64; 2] {
     agent.child = launch(&agent::binary(), &agent.dir.path().canonicalize().unwrap());
     let mut wire = until(|| Wire::tcp(&agent.address).ok());
     for id in ids {
-        // Only whoever has the allocation in hand knows.
+        // This endpoint succeeds only once the allocation's runner is restored.
         let path = format!("/v1/client/allocation/{id}/checks");
         until(|| (wire.get(&path).status == 200).then_some(()));
     }
@@ -111,7 +113,7 @@ fn restart(agent: &mut Agent, ids: &[&str]) -> [f64; 2] {
     [leads(agent, began), in_hand]
 }
 
-/// When the server led, as the agent's log has it: the API comes later.
+/// Returns the milliseconds until leadership. Reads the agent's log, because the API starts later.
 fn leads(agent: &Agent, began: Timestamp) -> f64 {
     let log = std::fs::read_to_string(agent.dir.path().join("agent.log")).unwrap();
     let line = log.lines().rfind(|line| line.contains("this server leads")).unwrap();
@@ -119,14 +121,14 @@ fn leads(agent: &Agent, began: Timestamp) -> f64 {
     at.duration_since(began).as_secs_f64() * 1e3
 }
 
-/// Looks again at once: this is what is measured.
+/// Polls at a very short interval, because the wait itself is being measured.
 fn until<T>(mut check: impl FnMut() -> Option<T>) -> T {
     let begun = monotonic();
     loop {
         if let Some(found) = check() {
             return found;
         }
-        assert!(begun.elapsed() < Duration::from_mins(1), "not within a minute");
+        assert!(begun.elapsed() < Duration::from_mins(1), "timed out after one minute");
         rest(Duration::from_micros(500));
     }
 }

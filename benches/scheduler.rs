@@ -1,8 +1,8 @@
-//! Placements a second. `cargo bench --bench scheduler`; prints a table.
+//! Measures placements per second. Run with `cargo bench --bench scheduler`.
 //!
-//! The pure scheduler alone, on clusters of several sizes, for jobs of several counts; then the same again on a
-//! cluster that already runs many unrelated jobs, to show that these cost nothing. One thread, by its processor time:
-//! what else the machine does is not the scheduler's.
+//! Runs only the pure scheduler, for several cluster sizes and job counts. A second table adds many
+//! unrelated allocations, to show that they do not affect the cost. Times are the CPU time of one
+//! thread, so other load on the host does not count.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints")]
 
@@ -26,7 +26,7 @@ use stead_model::{
 use stead_scheduler::{Config, Input, Lookup, NodeSet, schedule};
 use table::{head, judge, row, show};
 
-/// Placements a second without spread.
+/// Target: placements per second without spread.
 const LEAST: f64 = 50_000.0;
 
 #[derive(Debug, Default)]
@@ -122,13 +122,14 @@ fn job(count: i64, ports: bool, spread: bool) -> Job {
     }
 }
 
-/// Processor time of this thread so far, in seconds.
+/// Returns the total CPU time of this thread, in seconds.
 fn worked() -> f64 {
     let time = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
     time.unwrap_or_default().as_secs_f64()
 }
 
-/// Evaluates the job as new again and again for a second; the rate of placements and the time of an evaluation.
+/// Schedules the job as new, repeatedly, for one second. Returns placements per second and
+/// microseconds per evaluation.
 fn measure(world: &mut World, nodes: &Arc<NodeSet>, job: &Job) -> (f64, f64) {
     let (config, job) = (Config::default(), Arc::new(job.clone()));
     let eval =
@@ -151,7 +152,7 @@ fn measure(world: &mut World, nodes: &Arc<NodeSet>, job: &Job) -> (f64, f64) {
         for (node, allocs) in &outcome.plan.node_allocation {
             placed += allocs.len();
             let usage = Arc::make_mut(world.usage.entry(node.clone()).or_default());
-            // The ports of a bench that never ends would run out.
+            // Record only CPU usage, because ports would run out.
             usage.cpu += i64::try_from(allocs.len()).unwrap_or(0);
         }
         assert!(outcome.is_complete(), "{:?}", outcome.failed);
@@ -169,8 +170,8 @@ fn main() {
         "count",
         "ports",
         "spread",
-        "placements a second",
-        "µs an evaluation",
+        "placements per second",
+        "µs per evaluation",
         "budget",
     ]);
     for nodes in [1, 100, 1000, 5000] {
@@ -201,10 +202,10 @@ fn main() {
     table::load("after");
 }
 
-/// The same evaluation on a cluster with and without many allocations of other jobs.
+/// Measures the same evaluation with increasing numbers of unrelated allocations.
 fn unrelated() {
     println!();
-    head(&["unrelated allocations on 100 nodes", "µs an evaluation of a job of 10 with ports"]);
+    head(&["unrelated allocations on 100 nodes", "µs per evaluation, count 10 with ports"]);
     for others in [0usize, 10_000, 100_000] {
         let mut world = world(100);
         let ids: Vec<NodeId> = world.nodes.keys().cloned().collect();

@@ -1,14 +1,16 @@
-//! How soon a task runs and how soon it has ended, as a client sees it, beside Docker and Podman with the same
-//! image on the same disk: `cargo bench --bench start [-- <directory> [<rounds>]]`, as root.
+//! Measures task start and stop latency as an API client sees it, compared with Docker and Podman
+//! on the same image and disk.
 //!
-//! Submit and stop go over one connection that is kept, and the end of each is seen by a blocking query. Docker
-//! and Podman are timed by their command lines, Docker also by its API. All take turns; ratios are taken within a
-//! round and are to Docker's command line.
+//! Run as root: `cargo bench --bench start [-- <directory> [<rounds>]]`.
+//!
+//! Submit and stop use one keep-alive connection, and completion is detected with a blocking query.
+//! Docker and Podman are timed through their CLIs, and Docker also through its API. Runs are
+//! interleaved. Ratios are relative to Docker's CLI in the same round.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/agent.rs"]
@@ -42,14 +44,15 @@ use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile, ratio};
 
-/// How many start together.
+/// Number of tasks started concurrently in the burst measurement.
 const CROWD: usize = 20;
 
-/// One way to run a task, and what was measured of it.
+/// One way of running a task, and its measurements.
 struct Series<'a> {
     name: &'static str,
     way: Way<'a>,
-    /// Milliseconds each start, stop, and crowd took; and what they should take.
+    /// Latencies of start, stop and burst start, in milliseconds. `budgets` has the matching
+    /// targets.
     measured: [Vec<f64>; 3],
     budgets: [Option<f64>; 3],
 }
@@ -61,11 +64,11 @@ enum Way<'a> {
     DockerApi,
 }
 
-/// Everything that can run a task.
+/// The runtimes under test.
 struct World {
     wire: Wire<TcpStream>,
     peers: Vec<Peer>,
-    /// Jobs submitted so far: each has an id of its own.
+    /// Number of jobs submitted so far, used for unique job IDs.
     serial: usize,
 }
 
@@ -85,7 +88,7 @@ fn main() {
     for round in 0..=rounds {
         for one in &mut all {
             let Some((begun, ended)) = world.once(one.way) else { continue };
-            // The first round fills caches: the image is present from then on.
+            // The first round is a warm-up that pulls the image and fills caches.
             if round > 0 {
                 one.measured[0].push(millis(begun));
                 one.measured[1].push(millis(ended));
@@ -119,7 +122,7 @@ fn series(image: &str) -> Vec<Series<'_>> {
 }
 
 fn print(all: &[Series<'_>]) {
-    table::head(&["", "times", "p50 ms", "p99 ms", "to `docker`, same round", "budget of p50"]);
+    table::head(&["", "times", "p50 ms", "p99 ms", "ratio to `docker`, same round", "budget of p50"]);
     let crowd = format!("{CROWD} at once");
     for (at, what) in ["start", "stop", &crowd].into_iter().enumerate() {
         let docker = all.iter().find(|one| matches!(one.way, Way::Client(Kind::Docker)));
@@ -149,7 +152,7 @@ impl World {
         self.peers.iter().find(|peer| peer.kind == kind)
     }
 
-    /// Starts one task and stops it again; `None` when that peer is not here.
+    /// Starts and stops one task. Returns `None` if the peer is not installed.
     fn once(&mut self, way: Way<'_>) -> Option<(Duration, Duration)> {
         match way {
             Way::Own(work) => Some(self.own(work, 1)),
@@ -158,7 +161,7 @@ impl World {
         }
     }
 
-    /// Starts many tasks at once and removes them.
+    /// Starts many tasks concurrently, then removes them.
     fn crowd(&mut self, way: Way<'_>) -> Option<Duration> {
         match way {
             Way::Own(work) => Some(self.own(work, CROWD).0),
@@ -183,7 +186,7 @@ impl World {
     }
 }
 
-/// A task that runs has not yet said that it obeys its signal.
+/// Gives a newly started task time to install its signal handler.
 fn settle() {
     rest(Duration::from_millis(200));
 }
@@ -233,6 +236,6 @@ fn by_api(docker: &Peer) -> (Duration, Duration) {
     let stopped = wire.ask("POST", &format!("{path}/stop"), "").status;
     let ended = asked.elapsed();
     let removed = wire.ask("DELETE", &path, "").status;
-    assert_eq!([started, stopped, removed], [204; 3], "start, stop and remove by Docker's API");
+    assert_eq!([started, stopped, removed], [204; 3], "start, stop and remove through Docker's API");
     (begun, ended)
 }

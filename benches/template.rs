@@ -1,14 +1,15 @@
-//! How soon a change is known where it is needed: from the request that changes a variable to the signal in a task whose files
-//! have it. `cargo bench --bench template [-- <directory> [<changes>]]`, as root. Then what 100 templates and 100 checks
-//! cost while nothing changes.
+//! Measures the latency from a variable write to the signal in a task whose templates use it. Then
+//! measures the idle CPU cost of 100 templates and 100 checks.
 //!
-//! The task is this program, too: it reads its file when the signal comes and says over UDP what it found. A shell may miss one
-//! that comes just before it waits.
+//! Run as root: `cargo bench --bench template [-- <directory> [<changes>]]`.
+//!
+//! The task is this same program. On each signal it reads its file and reports the contents over
+//! UDP. A shell script could miss a signal that arrives just before it waits.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a benchmark prints, and stops where it fails"
+    reason = "a benchmark prints its results and panics on failure"
 )]
 
 #[path = "common/agent.rs"]
@@ -35,10 +36,11 @@ use stead_sys::clock::monotonic;
 use table::{judge, row, show};
 use times::{millis, quantile};
 
-/// Nomad 2.0.6, a template over a service, on a machine like this one: its `wait` is 5 s.
+/// Recorded latency of Nomad 2.0.6 for a service template on comparable hardware, in milliseconds.
+/// Its `wait` is 5 s.
 const NOMAD: f64 = 5030.0;
 
-/// Says that this process is the task.
+/// Argument that makes this process run as the task.
 const READER: &str = "--read";
 
 fn main() {
@@ -54,7 +56,7 @@ fn main() {
     let mut wire = agent.wire();
     table::load("before");
     let head =
-        ["templates", "p50 ms", "p99 ms", "Nomad's median to this", "budget p50", "budget p99"];
+        ["templates", "p50 ms", "p99 ms", "ratio of Nomad's median to this", "budget p50", "budget p99"];
     table::head(&head);
     for templates in [1, 100] {
         let id = format!("reads-{templates}");
@@ -87,7 +89,7 @@ fn main() {
     table::load("after");
 }
 
-/// Tells what the file has, now and after each signal.
+/// Sends the file's contents over UDP, at start and after each signal.
 fn read(file: &str, port: &str) -> ! {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGHUP);
@@ -105,7 +107,7 @@ fn put(wire: &mut Wire<TcpStream>, value: u32) {
     wire.ask("PUT", "/v1/var/nomad/jobs", &body.to_string()).json();
 }
 
-/// Waits until the task has read that value.
+/// Waits until the task reports `value`.
 fn until(heard: &UdpSocket, value: u32) {
     let mut text = [0; 32];
     loop {
@@ -141,7 +143,7 @@ fn job(id: &str, templates: usize, heard: &UdpSocket, services: &Value) -> Strin
     json!({ "Job": { "ID": id, "Name": id, "Type": "service", "TaskGroups": [group] } }).to_string()
 }
 
-/// The agent's processor time while nothing changes.
+/// Measures the agent's CPU usage while nothing changes.
 fn idle(agent: &Agent, wire: &mut Wire<TcpStream>) {
     const WATCHED: Duration = Duration::from_secs(20);
     let heard = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -163,11 +165,12 @@ fn idle(agent: &Agent, wire: &mut Wire<TcpStream>) {
     let before = worked(agent.child.id());
     rest(WATCHED);
     let part = (worked(agent.child.id()) - before) / WATCHED.as_secs_f64() * 100.0;
-    table::head(&["100 templates and 100 checks at 10 s, nothing changes", "budget"]);
+    table::head(&["100 templates and 100 checks at 10 s, idle", "budget"]);
     row(&[format!("{part:.2} % of one core"), judge('≤', 1.0, Some(part))]);
 }
 
-/// Processor time of a process so far, in seconds; proc(5), fields 14 and 15 of `stat`, in hundredths.
+/// Returns a process's total CPU time in seconds (proc(5), fields 14 and 15 of `stat`, in
+/// hundredths).
 fn worked(pid: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let fields = stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2);

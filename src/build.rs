@@ -1,6 +1,8 @@
-//! Links the binary at a fixed address. A relocated image dirties every page of `.data.rel.ro` in each of
-//! the small processes that stay beside tasks: 0.7 MB each for this binary. Address-space randomisation of
-//! heap, stack and libraries stays; that of the image is the price, and it is paid for footprint.
+//! Links the binary at a fixed address (`-no-pie`) to save memory.
+//!
+//! Relocation dirties every page of `.data.rel.ro`, which costs 0.7 MB in each task's shim process.
+//! The trade-off is that the executable image is not randomized. The heap, stack and libraries
+//! still are.
 
 fn main() {
     println!("cargo:rerun-if-changed=src/build.rs");

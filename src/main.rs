@@ -1,4 +1,5 @@
-//! ◇ Entry: decides before any thread or runtime exists whether this process is a task's shim.
+//! Entry point. Dispatches to the task shim before any thread or async runtime exists, and
+//! otherwise runs the CLI.
 
 use std::process::ExitCode;
 

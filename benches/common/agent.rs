@@ -1,4 +1,4 @@
-//! The real binary as an agent of the benchmark's own, which ends with all that it runs.
+//! Runs the real binary as an agent for a benchmark, and stops it and its tasks afterwards.
 
 use std::collections::BTreeSet;
 #[path = "wait.rs"]
@@ -18,7 +18,7 @@ pub(crate) use wait::{eventually, rest};
 
 use crate::http_client::Wire;
 
-/// An agent with its data in a directory that goes with it.
+/// A running agent with a temporary data directory.
 pub(crate) struct Agent {
     pub(crate) child: Child,
     pub(crate) dir: TempDir,
@@ -26,12 +26,13 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Starts one with its data below `parent`, synced as in production, and waits until its node is ready.
+    /// Starts an agent with its data below `parent`, synced as in production, and waits until its
+    /// node is ready.
     pub(crate) fn start(parent: &Path) -> Self {
         Self::of(&binary(), parent)
     }
 
-    /// The same of another program that reads Nomad's configuration.
+    /// Like [`Self::start`], for any program that reads Nomad's configuration.
     pub(crate) fn of(program: &OsStr, parent: &Path) -> Self {
         let dir = tempfile::Builder::new().prefix("stead-bench-").tempdir_in(parent).unwrap();
         let path = dir.path().canonicalize().unwrap();
@@ -66,7 +67,8 @@ impl Agent {
         Wire::tcp(&self.address).unwrap()
     }
 
-    /// Stops every job that runs something, waits until nothing of it is left, and ends the process.
+    /// Purges every job with live allocations, waits for them to stop, and triggers garbage
+    /// collection.
     fn end(&mut self) -> std::io::Result<()> {
         let mut wire = Wire::tcp(&self.address)?;
         let alive =
@@ -76,7 +78,7 @@ impl Agent {
         for id in jobs {
             wire.ask("DELETE", &format!("/v1/job/{id}?purge=true"), "");
         }
-        eventually("the tasks end", || {
+        eventually("the tasks have stopped", || {
             list(&wire.get(alive).json()).next().is_none().then_some(())
         });
         if list(&wire.get("/v1/allocations?per_page=1").json()).next().is_some() {
@@ -86,12 +88,13 @@ impl Agent {
     }
 }
 
-/// The binary that is measured. It may be another build: as a package has it, or of an earlier day.
+/// Returns the binary under test. `STEAD_BINARY` selects another build, such as a packaged or older
+/// one.
 pub(crate) fn binary() -> OsString {
     std::env::var_os("STEAD_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_stead").into())
 }
 
-/// The agent's process, with the configuration in `path`.
+/// Spawns the agent with the configuration in the directory `path`.
 pub(crate) fn launch(program: &OsStr, path: &Path) -> Child {
     let log = File::options().create(true).append(true).open(path.join("agent.log")).unwrap();
     command(program)

@@ -1,28 +1,29 @@
-//! HTTP/1.1 over one connection that is kept: as little client as possible, so that the server is what is measured.
+//! A minimal HTTP/1.1 client on one keep-alive connection, so that client overhead does not distort
+//! the measurements.
 
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
 
 use serde_json::Value;
 
-/// A connection that asks and waits for the answer.
+/// A blocking HTTP connection.
 pub(crate) struct Wire<S: Read + Write> {
     stream: BufReader<S>,
 }
 
-/// What came back.
+/// An HTTP response.
 pub(crate) struct Answer {
     pub(crate) status: u16,
-    /// From `X-Nomad-Index`; zero where there is none.
+    /// The `X-Nomad-Index` header, or 0 if it is absent.
     pub(crate) index: u64,
     body: Vec<u8>,
 }
 
 impl Answer {
-    /// The body as JSON; an error of the server ends the benchmark with its words.
+    /// Parses the body as JSON. Panics with the server's message on an error status.
     pub(crate) fn json(&self) -> Value {
         let text = String::from_utf8_lossy(&self.body);
-        assert!(self.status < 300, "the server answered {}: {text}", self.status);
+        assert!(self.status < 300, "the server returned {}: {text}", self.status);
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 }

@@ -1,4 +1,4 @@
-//! The image that everything here runs: busybox, which answers on port 80 and obeys its signal.
+//! The benchmark image: busybox that serves HTTP on port 80 and exits on SIGTERM.
 
 use std::path::{Path, PathBuf};
 
@@ -6,18 +6,18 @@ use stead_sys::command::command;
 
 const MAIN: &str = r#"["/bin/busybox","sh","-c","trap 'exit 0' TERM INT; /bin/busybox httpd -f -p 80 -h /srv & wait $!"]"#;
 
-/// One image in two forms.
+/// The image in two formats.
 pub(crate) struct Image {
-    /// As a job names it.
+    /// The `oci:` reference, for jobs.
     pub(crate) layout: String,
     /// For `docker load` and `podman load`.
     pub(crate) archive: PathBuf,
 }
 
-/// How the peers name it.
+/// The image's name in Docker and Podman.
 pub(crate) const NAME: &str = "localhost/bench:1";
 
-/// Makes the image in `dir`, from Debian's package.
+/// Builds the image in `dir` from Debian's busybox package.
 pub(crate) fn make(dir: &Path) -> Image {
     let files = dir.join("files");
     std::fs::create_dir_all(files.join("srv")).unwrap();

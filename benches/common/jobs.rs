@@ -1,4 +1,4 @@
-//! Jobs as JSON, and waiting for their allocations without polling.
+//! Builds job JSON and waits for allocations with blocking queries.
 
 use std::net::TcpStream;
 
@@ -8,22 +8,22 @@ use stead_sys::clock::monotonic;
 use crate::agent::wait::PATIENCE;
 use crate::http_client::Wire;
 
-/// What one task of a job is.
+/// The kind of task that a job runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Work<'a> {
-    /// On the bridge, with one published port.
+    /// A container on the bridge, with one published port.
     Container {
-        /// Where its image is.
+        /// The image reference.
         image: &'a str,
     },
-    /// A shell that obeys its signal, with that driver.
+    /// A shell that exits on SIGTERM.
     Command {
         /// `exec` or `raw_exec`.
         driver: &'a str,
     },
 }
 
-/// A service job of one group; small, so that many fit.
+/// Returns a service job with one group. Its resources are small, so that many allocations fit.
 pub(crate) fn job(id: &str, work: Work<'_>, count: usize) -> String {
     let script = "trap 'exit 0' TERM; sleep 100000 & wait $!";
     let (driver, config, networks) = match work {
@@ -54,12 +54,11 @@ pub(crate) fn job(id: &str, work: Work<'_>, count: usize) -> String {
     json!({ "Job": { "ID": id, "Name": id, "Type": "service", "TaskGroups": [group] } }).to_string()
 }
 
-/// Submits a job.
 pub(crate) fn submit(wire: &mut Wire<TcpStream>, body: &str) {
     wire.ask("PUT", "/v1/jobs", body).json();
 }
 
-/// Waits by blocking queries until that many allocations of a job have that client status.
+/// Waits until `count` allocations of a job have the given client status.
 pub(crate) fn wait_until(wire: &mut Wire<TcpStream>, id: &str, status: &str, count: usize) {
     let begun = monotonic();
     let mut index = 0;

@@ -1,5 +1,5 @@
-//! Docker and Podman, each in a network namespace and below a directory of its own, so that nothing of the host
-//! is touched and nothing is left.
+//! Runs Docker and Podman for comparison. Each gets its own network namespace and directory, so the
+//! host is left unchanged.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -13,27 +13,28 @@ use crate::agent::eventually;
 use crate::image::{Image, NAME};
 use crate::proc;
 
-/// Which of the two.
+/// The container runtime.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Docker,
     Podman,
 }
 
-/// A peer that is up and has the image.
+/// A running Docker or Podman with the image loaded.
 pub(crate) struct Peer {
     pub(crate) kind: Kind,
     dir: PathBuf,
-    /// Holds the namespaces: dockerd itself; for Podman, which has no daemon, a process that waits.
+    /// The process that keeps the namespaces alive: dockerd, or an idle process for Podman, which
+    /// has no daemon.
     holder: Child,
-    /// Under which its containers are.
+    /// Parent cgroup of the containers.
     pub(crate) cgroup: String,
-    /// In its own network namespace all are free.
+    /// Next host port. All ports are free in the private network namespace.
     next_port: AtomicU16,
 }
 
 impl Peer {
-    /// Starts it; says by name why not when its programs are missing.
+    /// Starts the runtime. If a required program is missing, prints its name and returns `None`.
     pub(crate) fn start(kind: Kind, parent: &Path, image: &Image) -> Option<Self> {
         let name = kind.name();
         let needs: &[&str] = match kind {
@@ -55,7 +56,7 @@ impl Peer {
         let mut peer = Self { kind, dir, holder, cgroup, next_port: AtomicU16::new(10_000) };
         eventually(&format!("{name} is up"), || {
             let ended = peer.holder.try_wait().unwrap();
-            assert!(ended.is_none(), "{name} ended:\n{}", peer.log());
+            assert!(ended.is_none(), "{name} exited:\n{}", peer.log());
             peer.command(&["version"]).output().is_ok_and(|out| out.status.success()).then_some(())
         });
         peer.ok(&["load", "--quiet", "--input", &image.archive.to_string_lossy()]);
@@ -66,7 +67,7 @@ impl Peer {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
-    /// The client's command line, in the peer's namespaces.
+    /// Builds a CLI command that runs against this peer.
     fn command(&self, words: &[&str]) -> Command {
         let at = |name: &str| self.dir.join(name).to_string_lossy().into_owned();
         let mut it = match self.kind {
@@ -87,12 +88,12 @@ impl Peer {
         it
     }
 
-    /// Where its API listens.
+    /// Returns the path of the API socket.
     pub(crate) fn socket(&self) -> PathBuf {
         self.dir.join("socket")
     }
 
-    /// Runs its command line; returns what it printed.
+    /// Runs a CLI command that must succeed, and returns its output.
     pub(crate) fn ok(&self, words: &[&str]) -> String {
         let out = self.command(words).output().unwrap();
         let err = String::from_utf8_lossy(&out.stderr);
@@ -100,13 +101,13 @@ impl Peer {
         String::from_utf8(out.stdout).unwrap().trim().to_owned()
     }
 
-    /// `run -d -p`: a port of its own; returns the container's id.
+    /// Starts a container with `run -d -p` on a new port. Returns the container ID.
     pub(crate) fn run(&self) -> String {
-        // Left to choose, Podman now and then gives the same port to two that start together.
+        // Choose the port here: Podman sometimes gives the same one to two concurrent containers.
         let port = format!("{}:80", self.next_port.fetch_add(1, Ordering::Relaxed));
         let mut words = vec!["run", "-d", "-p", &port, "--cgroup-parent", &self.cgroup];
         if self.kind == Kind::Podman {
-            // Its own defaults are more than a host may allow.
+            // Podman's default limits may exceed the host's.
             words.extend(["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=1024:1024"]);
         }
         words.push(NAME);
@@ -121,7 +122,8 @@ impl Peer {
         }
     }
 
-    /// What stays beside the containers: all in its network namespace, where the containers are not.
+    /// Returns the runtime's own processes: those in its network namespace, which excludes the
+    /// containers.
     pub(crate) fn processes(&self) -> Vec<u32> {
         let mut found = proc::sharing_network(self.holder.id());
         if self.kind == Kind::Podman {
@@ -139,11 +141,11 @@ impl Drop for Peer {
         let signal = |pid: u32, signal| {
             let _ = kill(Pid::from_raw(i32::try_from(pid).unwrap_or(i32::MAX)), signal);
         };
-        // Podman's holder ends with its input, dockerd by its signal.
+        // Podman's holder exits when its stdin closes, and dockerd on SIGTERM.
         drop(self.holder.stdin.take());
         signal(self.holder.id(), Signal::SIGTERM);
         drop(self.holder.wait());
-        // All of these were in a namespace that the holder made.
+        // All of these processes are in the namespace that the holder created.
         for pid in helpers {
             signal(pid, Signal::SIGKILL);
         }
@@ -162,8 +164,8 @@ impl Kind {
         }
     }
 
-    /// What runs as the holder of the namespaces. The mounts keep caches and
-    /// leases from the host; crun refuses hosts with both versions of cgroups unless it sees one only.
+    /// Returns the holder's script. The tmpfs mounts keep caches and leases off the host. crun
+    /// rejects hybrid cgroup hosts, so the v2 hierarchy is unmounted.
     fn script(self) -> &'static str {
         match self {
             Self::Docker => {

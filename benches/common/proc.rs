@@ -1,21 +1,21 @@
-//! Processes and cgroups of peers, found where the kernel shows them.
+//! Finds the processes and cgroups of Docker and Podman through `/proc` and `/sys`.
 
 use std::path::Path;
 
-/// Every process whose network namespace is that process's.
+/// Returns all processes in the same network namespace as process `of`.
 pub(crate) fn sharing_network(of: u32) -> Vec<u32> {
     let namespace = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let Some(wanted) = namespace(of) else { return Vec::new() };
     all().into_iter().filter(|pid| namespace(*pid).as_ref() == Some(&wanted)).collect()
 }
 
-/// Every process there is.
+/// Returns all PIDs.
 pub(crate) fn all() -> Vec<u32> {
     let entries = std::fs::read_dir("/proc").unwrap();
     entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// Removes that cgroup of the root in every hierarchy, with the empty ones below it.
+/// Removes the top-level cgroup `name` and its empty descendants from every hierarchy.
 pub(crate) fn remove_cgroups(name: &str) {
     let root = Path::new("/sys/fs/cgroup");
     let hierarchies = std::fs::read_dir(root).into_iter().flatten().flatten();

@@ -1,5 +1,5 @@
-//! Three servers of stead's or of etcd's on addresses of loopback, with their data below one directory, and clients that
-//! write to them. They end with this.
+//! Three-server stead and etcd clusters on loopback addresses, and clients that write to them. The
+//! servers are killed on drop.
 
 #[path = "wait.rs"]
 mod wait;
@@ -19,7 +19,7 @@ pub(crate) use wait::{eventually, rest};
 
 const PAYLOAD: usize = 256;
 
-/// Whose servers.
+/// The system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Stead,
@@ -34,7 +34,7 @@ impl Kind {
         }
     }
 
-    /// Whether its program is installed; says by name when not.
+    /// Whether the program is installed. Prints a skip notice if not.
     pub(crate) fn is_there(self) -> bool {
         let found = self == Self::Stead || command("etcd").arg("--version").output().is_ok();
         if !found {
@@ -51,7 +51,7 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Starts three that are one cluster.
+    /// Starts three servers and waits until they form a cluster.
     pub(crate) fn start(kind: Kind, parent: &Path) -> Self {
         let dir = parent.join(kind.name());
         std::fs::create_dir(&dir).unwrap();
@@ -69,13 +69,13 @@ impl Servers {
         }
         (0..3).for_each(|at| servers.launch(at));
         if kind == Kind::Stead {
-            eventually("the servers vote", || {
+            eventually("all servers are voters", || {
                 let first = format!("http://{}", servers.client_address(0));
                 let mut grow = stead(&["operator", "grow", "-to", "3", "-address", &first]);
                 grow.output().unwrap().status.success().then_some(())
             });
         }
-        eventually("they are one cluster", || servers.is_well().then_some(()));
+        eventually("the servers form a cluster", || servers.is_well().then_some(()));
         servers
     }
 
@@ -91,13 +91,13 @@ impl Servers {
         }
     }
 
-    /// Where its clients ask.
+    /// Returns a server's client API address.
     fn client_address(&self, at: usize) -> String {
         let port = if self.kind == Kind::Stead { 4646 } else { 2379 };
         format!("{}:{port}", self.address(at))
     }
 
-    /// Starts one, again when it was killed.
+    /// Starts or restarts one server.
     pub(crate) fn launch(&mut self, at: usize) {
         let place = self.dir.join((at + 1).to_string());
         std::fs::create_dir_all(&place).unwrap();
@@ -153,20 +153,21 @@ impl Servers {
         }
     }
 
-    /// Which leads.
+    /// Waits for a leader and returns its index.
     pub(crate) fn leader(&self) -> usize {
-        eventually("one leads", || {
+        eventually("a leader is elected", || {
             (0..3).find(|at| self.says(*at).is_some_and(|leader| leader == Says::Itself))
         })
     }
 
-    /// Whether all three follow one leader.
+    /// Whether all three servers know a leader, and exactly one reports itself.
     pub(crate) fn is_well(&self) -> bool {
         let said: Vec<_> = (0..3).filter_map(|at| self.says(at)).collect();
         said.len() == 3 && said.iter().filter(|one| **one == Says::Itself).count() == 1
     }
 
-    /// Whom one takes for the leader.
+    /// Returns whether a server reports itself or another as the leader, or `None` if it knows
+    /// none.
     fn says(&self, at: usize) -> Option<Says> {
         let address = format!("http://{}", self.client_address(at));
         match self.kind {
@@ -189,7 +190,7 @@ impl Servers {
         }
     }
 
-    /// A client with a connection of its own.
+    /// Opens a client with its own connection.
     pub(crate) async fn writer(&self, at: usize) -> Result<Writer, String> {
         let address = self.client_address(at);
         let told = |error: hyper::Error| error.to_string();
@@ -218,7 +219,7 @@ enum Says {
     Another,
 }
 
-#[expect(clippy::disallowed_methods, reason = "a connection of a benchmark ends with it")]
+#[expect(clippy::disallowed_methods, reason = "the connection task lives as long as the benchmark")]
 fn background(connection: impl Future<Output = Result<(), hyper::Error>> + Send + 'static) {
     drop(tokio::spawn(async move { drop(connection.await) }));
 }
@@ -236,7 +237,7 @@ fn stead(args: &[&str]) -> Command {
     stead
 }
 
-/// One client.
+/// A client connection that writes keys.
 pub(crate) enum Writer {
     Stead { sender: http1::SendRequest<Full<Bytes>>, address: String },
     Etcd { sender: http2::SendRequest<Full<Bytes>>, address: String },
@@ -278,7 +279,7 @@ impl Writer {
     }
 }
 
-/// A `PutRequest` of etcd's, as gRPC frames it: not compressed, its length, and the fields 1 and 2.
+/// Encodes etcd's `PutRequest` as a gRPC frame: uncompressed flag, length, then fields 1 and 2.
 fn grpc(key: &str, value: &str) -> Full<Bytes> {
     let mut message = Vec::new();
     for (tag, field) in [(0x0a, key), (0x12, value)] {

@@ -1,8 +1,8 @@
-//! How figures are printed, and judged.
+//! Prints benchmark results as Markdown tables and compares them with budgets.
 
 use std::sync::OnceLock;
 
-/// `12.3`, `1234`, or a dash for what was not measured.
+/// Formats a figure as `12.3` or `1234`, or a dash if it was not measured.
 pub(crate) fn show(figure: Option<f64>) -> String {
     match figure {
         Some(figure) if figure >= 100.0 => format!("{figure:.0}"),
@@ -12,7 +12,7 @@ pub(crate) fn show(figure: Option<f64>) -> String {
     }
 }
 
-/// `≤ 60 ok` or `≤ 60 over`; the sign says which way is good.
+/// Formats `≤ 60 ok` or `≤ 60 **over**`. `sign` gives the direction of the budget.
 pub(crate) fn judge(sign: char, limit: f64, figure: Option<f64>) -> String {
     let word = match figure {
         None => "not measured",
@@ -24,7 +24,7 @@ pub(crate) fn judge(sign: char, limit: f64, figure: Option<f64>) -> String {
     format!("{sign} {limit} {word}")
 }
 
-/// The names above a table.
+/// Prints a table header.
 pub(crate) fn head(columns: &[&str]) {
     println!("| {} |", columns.join(" | "));
     println!("|{}", " --- |".repeat(columns.len()));
@@ -34,8 +34,9 @@ pub(crate) fn row(cells: &[String]) {
     println!("| {} |", cells.join(" | "));
 }
 
-/// How busy the machine is: figures of a busy one are worth less than their ratios. From the second time on also what a
-/// virtual machine's host gave to others meanwhile, which no load shows: with a quarter stolen, `api` finds a fifth of its figures.
+/// Prints the load average, since on a busy host ratios are more reliable than absolute figures.
+/// Later calls also print the steal time since the first, which the load average does not show.
+/// With 25% steal, `api` drops to a fifth of its usual results.
 pub(crate) fn load(when: &str) {
     static FIRST: OnceLock<(f64, f64)> = OnceLock::new();
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -44,11 +45,12 @@ pub(crate) fn load(when: &str) {
     let (stolen, all) = ticks();
     let first = FIRST.get_or_init(|| (stolen, all));
     let share = (all > first.1).then(|| 100.0 * (stolen - first.0) / (all - first.1));
-    let share = share.map(|share| format!("; {share:.0} % of their time was stolen"));
+    let share = share.map(|share| format!("; {share:.0} % steal time"));
     println!("load {when}: {} on {cores} cores{}", words.join(" "), share.unwrap_or_default());
 }
 
-/// The steal time of all processors, and all their time (proc(5), the first eight figures of `/proc/stat`).
+/// Returns the steal time and total time of all CPUs (proc(5), the first eight fields of
+/// `/proc/stat`).
 fn ticks() -> (f64, f64) {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let figures = text.split_whitespace().skip(1).take(8);

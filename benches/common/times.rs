@@ -1,13 +1,13 @@
-//! Many measurements of the same work, and what they come to.
+//! Statistics over repeated measurements.
 
 use std::time::Duration;
 
-/// Milliseconds.
+/// Converts a duration to milliseconds.
 pub(crate) fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-/// The value below which that part of them lies; `None` when there are none.
+/// Returns the quantile `part` (0 to 1), or `None` if there are no values.
 pub(crate) fn quantile(values: &[f64], part: f64) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -22,7 +22,7 @@ pub(crate) fn quantile(values: &[f64], part: f64) -> Option<f64> {
     sorted.get(at).copied()
 }
 
-/// The median of the ratios within each round.
+/// Returns the median of the per-round ratios.
 pub(crate) fn ratio(own: &[f64], peer: &[f64]) -> Option<f64> {
     let ratios: Vec<f64> = own.iter().zip(peer).map(|(own, peer)| own / peer).collect();
     quantile(&ratios, 0.5)

@@ -1,29 +1,29 @@
-//! Waiting, where nothing is measured.
+//! Waiting helpers for setup and teardown. Not for measured intervals.
 
 use std::time::Duration;
 
 use stead_sys::clock::monotonic;
 
-/// How long anything may take before a benchmark gives up.
+/// Timeout of any wait in a benchmark.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
 
-/// Lets other things settle.
+/// Sleeps to let the system settle.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a benchmark waits for a machine, not for a condition"
+    reason = "a fixed pause between runs, not a wait for a condition"
 )]
 pub(crate) fn rest(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// Looks again and again until `check` gives something: only where nothing is measured.
+/// Polls until `check` returns a value. Too coarse for measured intervals.
 pub(crate) fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let begun = monotonic();
     loop {
         if let Some(value) = check() {
             return value;
         }
-        assert!(begun.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
+        assert!(begun.elapsed() < PATIENCE, "{what}: timed out after {PATIENCE:?}");
         rest(Duration::from_millis(20));
     }
 }

@@ -1,4 +1,4 @@
-//! ◇ Where whoever is root on this machine finds the agent.
+//! Locates the root-only API socket of the agent on this host.
 
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
@@ -10,20 +10,20 @@ use stead_network::types::Protocol;
 
 use super::config::{DATA_DIR, HTTP_PORT};
 
-/// The socket's name in the data directory.
+/// Name of the socket in the data directory.
 pub(crate) const SOCKET: &str = "api.sock";
-/// The name of the file there that an agent keeps open and locked.
+/// Name of the lock file that a running agent holds open in the data directory.
 pub(crate) const LOCK: &str = "lock";
 
-/// The address at which the agent here takes the caller for its owner: that of the one with the usual data directory, or of the
-/// one with the usual port.
+/// Returns the admin socket address of the local agent, where the caller needs no token. Tries the
+/// default data directory first, then the agent on the default port.
 pub fn root_address() -> Option<String> {
     let usual = Path::new(DATA_DIR).join(SOCKET);
     let is_root = nix::unistd::geteuid().is_root();
     if is_root && answers(&usual) { Some(address(&usual)) } else { usual_port_address() }
 }
 
-/// The same of the agent that has the usual port.
+/// Returns the admin socket address of the agent that listens on the default HTTP port.
 pub fn usual_port_address() -> Option<String> {
     with_usual_port().map(|path| address(&path))
 }
@@ -36,7 +36,8 @@ fn answers(path: &PathBuf) -> bool {
     UnixStream::connect(path).is_ok()
 }
 
-/// The socket of the agent with the usual port, if the caller runs it: beside the lock that its process keeps open.
+/// Finds the socket of the agent on the default port, if it runs as the calling user. The socket is
+/// next to the lock file that the process holds open.
 fn with_usual_port() -> Option<PathBuf> {
     let found = port_owner::find(Protocol::Tcp, Ipv4Addr::LOCALHOST.into(), HTTP_PORT);
     let HeldBy::Process(holder) = found else { return None };

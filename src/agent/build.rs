@@ -1,4 +1,4 @@
-//! ◇ From a configuration to a running agent, each part after those that it needs.
+//! Builds a running agent from its configuration, starting each part after its dependencies.
 
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
@@ -35,45 +35,46 @@ use crate::cluster::pki::reload::Renewed;
 use crate::cluster::pki::tls::Tls;
 use crate::cluster::pki::{enroll, renew};
 
-/// How long the server may take to lead its own cluster.
+/// Maximum wait at startup for a single server to elect itself.
 const LEAD: Duration = Duration::from_secs(10);
-/// How long the node leaves it the processor for that.
+/// Maximum time the client delays its startup so that a single server can elect itself first.
 const FIRST: Duration = Duration::from_millis(200);
 
-/// An agent that runs.
+/// A running agent.
 #[derive(Debug)]
 pub struct Built {
-    /// Where its API is.
+    /// URL of the HTTP API.
     pub http_address: String,
     listener: Stop,
     pub(crate) tasks: Tasks,
     server: Option<Server>,
     client: Option<Running>,
     fate: Fate,
-    /// The cgroup above all tasks; it goes with the agent when nothing is in it.
+    /// Parent cgroup of all tasks. Removed at shutdown if it is empty.
     cgroup_parent: Option<String>,
-    /// Keeps other agents out of the data directory.
+    /// Lock that keeps other agents out of the data directory.
     _claim: File,
 }
 
-/// What becomes of what an agent runs when the agent ends.
+/// Effect of an agent's shutdown on its tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It goes on; the next agent finds it.
+    /// Tasks keep running, and the next agent reattaches to them.
     GoesOn,
-    /// It is stopped, and the next agent runs it again: the machine goes down.
+    /// Tasks are stopped, and the next agent restarts them. Used when the host shuts down.
     Pauses,
-    /// It is stopped and nothing of it is left.
+    /// Tasks are stopped and their state is deleted.
     Ends,
 }
 
 impl Built {
-    /// Decides what becomes of what it runs. At first that goes on where data is kept, and ends where not.
+    /// Sets the shutdown mode. By default a persistent agent leaves its tasks running and a `-dev`
+    /// agent destroys them.
     pub fn decide(&mut self, fate: Fate) {
         self.fate = fate;
     }
 
-    /// Ends what was built, last first.
+    /// Stops all parts in reverse startup order.
     pub async fn shutdown(mut self, grace: Duration) {
         self.listener.cancel();
         if let Some(server) = &self.server {
@@ -99,24 +100,25 @@ impl Built {
                 Drivers::remove_cgroup_parent(&parent);
                 Ok(())
             });
-            // It panics nowhere, and nothing is left to be told.
+            // The closure cannot fail, so there is no error to report.
             removed.await.unwrap_or_default();
         }
         if !self.tasks.shutdown(grace).await {
-            tracing::warn!("some tasks of the agent did not end in time");
+            tracing::warn!("some background tasks did not stop within the shutdown grace period");
         }
     }
 }
 
-/// Where it listens for other agents, if it does.
+/// Returns the RPC bind address, or `None` if the agent does not accept RPC connections.
 pub(crate) fn rpc_address(config: &Config) -> Option<IpAddr> {
     (config.server.is_some() && config.tls.is_some()).then_some(config.rpc_bind)
 }
 
-/// Builds and starts an agent. On failure nothing of it is left running.
+/// Builds and starts an agent. On failure, nothing is left running.
 pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
     let tasks = Tasks::new("agent", stop);
-    // First of all: two agents on one address, or one data directory, must not both go on.
+    // Bind and lock first, so that a second agent on the same address or data directory fails
+    // early.
     let listeners = listen(&config.http_bind, config.http_port).await?;
     let rpc_listeners = listen(rpc_address(&config).as_slice(), config.rpc_port).await?;
     let claim = claim(&config)?;
@@ -151,22 +153,22 @@ pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
     if let Some(wire) = &wire {
         wire.open(&config, (server.as_ref(), founding, rpc_listeners), node.as_ref(), &routes);
     }
-    // Whoever asks meanwhile waits in the listener's queue: the state behind its log would be an old one. One of
-    // several servers cannot tell how long that takes.
+    // Early requests wait in the listen backlog, so that they do not read state that lags the log.
+    // A server with peers cannot bound that wait, so it serves immediately.
     if let Some(server) = &server
         && is_alone(server)
         && !server.wait_until_leading(LEAD).await
     {
-        tracing::warn!("this server does not lead its cluster yet");
+        tracing::warn!("server has not become leader yet");
     }
     if let Some(sockets) = client.as_mut().and_then(Running::task_sockets) {
         tasks.spawn("task api", stead_http::serve_tasks(routes.clone(), sockets, tasks.clone()));
     }
     let listener = serve(&routes, (listeners, https), &tasks, stop);
     let socket = own_socket(&config.data_dir)
-        .with_context(|| format!("listen on {}", config.data_dir.join(SOCKET).display()))?;
+        .with_context(|| format!("failed to listen on {}", config.data_dir.join(SOCKET).display()))?;
     let serving = stead_http::serve_root(routes, socket, server.clone(), listener.clone());
-    tasks.spawn("http of root", serving);
+    tasks.spawn("admin http", serving);
     Ok(Built {
         http_address: config.http_url(),
         listener,
@@ -179,7 +181,8 @@ pub async fn build(mut config: Config, stop: &Stop) -> anyhow::Result<Built> {
     })
 }
 
-/// Whether the certificates can be used that the configuration names. Those that stead makes may not be there yet.
+/// Checks that the configured certificates load. Skips certificates from the built-in CA, which may
+/// not exist yet.
 pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
     config.https.as_ref().map(HttpsFiles::acceptor).transpose()?;
     if let Some(files) = config.tls.as_ref().filter(|files| !files.is_own) {
@@ -188,36 +191,39 @@ pub(crate) fn check_certificates(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What there is to say of certificates that others made, and that end soon or have ended. Those that stead makes it renews itself.
+/// Returns a warning for each operator-supplied certificate that has expired or expires soon.
+/// Certificates from the built-in CA are renewed automatically.
 pub(crate) fn ending_certificates(config: &Config) -> Vec<String> {
     const SOON: Duration = Duration::from_hours(14 * 24);
     let https = config.https.as_ref().map(|files| &files.cert);
     let rpc = config.tls.as_ref().filter(|files| !files.is_own).map(|files| &files.cert);
     let ending = |cert: &PathBuf| {
-        // One that cannot be read has an error of its own.
+        // An unreadable certificate is reported when it is loaded.
         let left = renew::time_left(cert)?;
         let when = match left.as_secs() / (24 * 60 * 60) {
             _ if left >= SOON => return None,
-            _ if left.is_zero() => "has ended: nobody believes it any more".to_owned(),
-            days => format!("ends in {days} days"),
+            _ if left.is_zero() => "has expired".to_owned(),
+            days => format!("expires in {days} days"),
         };
         Some(format!(
-            "the certificate `{}` {when}; a new one in its place is used at once",
+            "TLS certificate `{}` {when}; hint: replace the file; the agent reloads it \
+             without a restart",
             cert.display()
         ))
     };
     https.into_iter().chain(rpc).filter_map(ending).collect()
 }
 
-/// Takes the data directory, which is made when there is none. Two servers on one log would destroy it.
+/// Creates the data directory if needed and locks it. Two servers would corrupt a shared Raft log.
 fn claim(config: &Config) -> anyhow::Result<File> {
     make_dir(config)?;
     let path = config.data_dir.join(LOCK);
-    let held = hold(&path).with_context(|| format!("lock {}", path.display()))?;
+    let held = hold(&path).with_context(|| format!("failed to lock {}", path.display()))?;
     held.with_context(|| {
         let pid = std::fs::read_to_string(&path).unwrap_or_default();
         let data_dir = config.data_dir.display();
-        format!("another agent (pid {pid}) runs with the data in {data_dir}; stop it, or give this one a directory of its own with -data-dir")
+        format!("another agent (pid {pid}) is using the data directory {data_dir}; hint: stop it, or \
+         choose another directory with -data-dir")
     })
 }
 
@@ -226,45 +232,49 @@ fn own_node(node: stead_client::Local, config: &Config, tasks: &Tasks) -> Arc<dy
     Arc::new(OwnNode::new(node, tasks.clone(), allows_exec))
 }
 
-/// How long an agent waits for the first server that it joins, and how often it asks.
+/// Maximum time to retry enrollment while no server is reachable.
 const JOINING: Duration = Duration::from_mins(1);
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Whether a text can be what `stead operator join-token` makes.
+/// Returns whether `text` has the format of a token from `stead operator join-token`.
 pub fn is_join_token(text: &str) -> bool {
     named_by(text).is_some()
 }
 
-/// Whether the agent with its data in `data_dir` has a good certificate of the cluster that made `token`.
+/// Returns whether `data_dir` holds an unexpired certificate from the cluster that issued `token`.
 pub fn is_member(data_dir: &Path, token: &str) -> bool {
     let files = TlsFiles::own(&data_dir.join("tls"));
     !renew::valid_for(&files.cert).is_zero() && !names_another(token, &files)
 }
 
-/// Gets the agent its first certificate, or another when that has run out or a node joins another cluster: from a server that is
-/// there, or by an authority of its own.
+/// Ensures that the agent has a certificate from the built-in CA.
+///
+/// Enrolls with a server if the certificate is missing or expired, or if a client moves to another
+/// cluster. A first server without a join token creates a new CA instead.
 async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Result<()> {
     let (server, client) = (config.server.as_ref(), config.client.as_ref());
-    // `stead setup` leaves it there.
+    // Written by `stead setup`.
     let left = config.data_dir.join("join-token");
     let token = config.join_token.clone().or_else(|| std::fs::read_to_string(&left).ok());
     let is_there = files.cert.exists();
-    // A server's own state stays with its cluster.
+    // A server with Raft state never changes clusters.
     let has_state = server.is_some() && config.data_dir.join("server/raft.db").exists();
     let moves = !has_state && token.as_ref().is_some_and(|token| names_another(token, files));
-    // That of a node is none for a server, which the node may have become.
+    // A client certificate is not valid for a client that has since become a server.
     let fits = is_there && Tls::load(files, &config.region, server.is_some()).is_ok();
     if fits && !moves && !renew::valid_for(&files.cert).is_zero() {
         if token.is_some_and(|token| names_another(&token, files)) {
             tracing::warn!(
-                "this server belongs to a cluster already, so it does not join the one of its join token: for that, stop it and delete \
-                 `server` in its data directory (what it runs goes on), or let the other join this one"
+                "ignoring the join token: this server already belongs to another cluster; \
+                 hint: stop the agent and delete `server` in its data directory (tasks keep \
+                 running), or join the other server to this one"
             );
         }
         return Ok(());
     }
     let Some(token) = token else {
-        // What it runs goes on, and the log tells what to do. A server renews its own.
+        // Start with the unusable certificate, so that tasks stay supervised and the log shows the
+        // remedy. A server renews its own certificate.
         if is_there {
             return Ok(());
         }
@@ -272,8 +282,8 @@ async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Re
             return Ok(Authority::found(files, &config.region)?);
         }
         bail!(
-            "this agent has no certificate yet: get it a token with `stead operator join-token` on a server of the cluster, \
-             and start it once with `-join-token`"
+            "this agent has no certificate yet; hint: run `stead operator join-token` on a \
+             server of the cluster, then start this agent once with `-join-token`"
         );
     };
     let servers =
@@ -282,26 +292,26 @@ async fn certify(config: &Config, files: &TlsFiles, tasks: &Tasks) -> anyhow::Re
     let role = (server.is_some(), config.region.as_str());
     let began = clock::monotonic();
     loop {
-        let mut failure = anyhow::anyhow!("join: say where, as in `-join 10.0.0.1`");
+        let mut failure = anyhow::anyhow!("no server address to join; hint: pass one, such as `-join 10.0.0.1`");
         let mut may_come = false;
         for address in &servers {
             match enroll::join(files, (address, &token), role, tasks).await {
                 Ok(()) => {
-                    // It is good for nothing more, here.
+                    // The token is no longer needed.
                     drop(std::fs::remove_file(&left));
                     return Ok(());
                 }
                 Err(error) => {
                     may_come |= error.kind == Kind::Unavailable;
-                    failure = anyhow::Error::new(error).context(format!("join at {address}"));
+                    failure = anyhow::Error::new(error).context(format!("failed to join {address}"));
                 }
             }
         }
-        // Boxes may be switched on together, or a server may be starting again.
+        // Retry, because hosts may boot together or a server may be restarting.
         if !may_come || began.elapsed() > JOINING {
             return Err(failure);
         }
-        tracing::info!(error = format!("{failure:#}"), "no server yet; asked again");
+        tracing::info!(error = format!("{failure:#}"), "no server is reachable yet; retrying");
         tokio::time::sleep(AGAIN).await;
     }
 }
@@ -312,10 +322,11 @@ fn is_alone(server: &Server) -> bool {
 
 type Preparing = JoinHandle<anyhow::Result<Prepared>>;
 
-/// Lets the node look at its machine while the server opens its state. Who comes next with the same data waits for both.
+/// Fingerprints the host in the background while the server opens its state. The thread shares the
+/// data directory lock, so the next agent waits for it too.
 fn prepare(config: &Config, claim: &File) -> anyhow::Result<Option<Preparing>> {
     let Some(role) = config.client.clone() else { return Ok(None) };
-    let held = claim.try_clone().context("share the lock of the data directory")?;
+    let held = claim.try_clone().context("failed to duplicate the data directory lock")?;
     let images = config.data_dir.join("images");
     let work = move || {
         let _held = held;
@@ -333,9 +344,10 @@ async fn start_client(
     stop: &Stop,
 ) -> anyhow::Result<(Option<stead_client::Local>, Option<Running>)> {
     let upstream = cluster::upstream(server, wire)?;
-    let prepared = preparing.await.context("look at this machine")??;
+    let prepared = preparing.await.context("failed to fingerprint the host")??;
     if let Some(server) = server.filter(|server| is_alone(server)) {
-        // What runs is much to take over, and everybody waits for a leader.
+        // Reattaching to tasks is CPU-heavy and every request needs a leader, so let the election
+        // finish first.
         server.wait_until_leading(FIRST).await;
     }
     let (node, running) = Box::pin(stead_client::Local::start(prepared, upstream, stop)).await?;
@@ -362,7 +374,7 @@ fn serve(
     listening
 }
 
-/// The socket of whoever is root here. An earlier agent's, which nobody answers, makes room.
+/// Binds the root-only API socket, replacing a stale one from an earlier agent.
 fn own_socket(data_dir: &Path) -> std::io::Result<UnixListener> {
     use std::os::unix::fs::PermissionsExt as _;
     let path = data_dir.join(SOCKET);
@@ -371,7 +383,7 @@ fn own_socket(data_dir: &Path) -> std::io::Result<UnixListener> {
         Ok(()) | Err(_) => {}
     }
     let listener = listen_in(File::open(data_dir)?, SOCKET)?;
-    // Whoever connects before this is looked at all the same.
+    // Connections made before the mode is set are still subject to the peer credential check.
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
     listener.set_nonblocking(true)?;
     UnixListener::from_std(listener)
@@ -385,24 +397,25 @@ async fn listen(ips: &[IpAddr], port: u16) -> anyhow::Result<Vec<TcpListener>> {
             Ok(listener) => listener,
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
                 let who = port_owner::find(Protocol::Tcp, *ip, port);
-                bail!("listen on {address}: the port is taken by {who}");
+                bail!("failed to listen on {address}: the port is in use by {who}");
             }
-            Err(error) => return Err(error).with_context(|| format!("listen on {address}")),
+            Err(error) => return Err(error).with_context(|| format!("failed to listen on {address}")),
         };
         listeners.push(listener);
     }
     Ok(listeners)
 }
 
-/// Others may look for what is in it that is theirs.
+/// Creates the data directory with mode 0711, so that task users can reach their own directories.
 fn make_dir(config: &Config) -> anyhow::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new()
-        // One for a while lies where anybody may have made one of that name.
+        // A `-dev` directory is in the shared temporary directory, where another user could have
+        // created it first. It must not exist yet.
         .recursive(!config.ephemeral)
         .mode(0o711)
         .create(&config.data_dir)
-        .with_context(|| format!("make the directory {}", config.data_dir.display()))
+        .with_context(|| format!("failed to create directory {}", config.data_dir.display()))
 }
 
 async fn start_server(
@@ -416,7 +429,7 @@ async fn start_server(
     if !config.ephemeral {
         let file = server.directory().join("management.token");
         let kept = server.keep_management_token(file.clone());
-        kept.with_context(|| format!("write the management token into {}", file.display()))?;
+        kept.with_context(|| format!("failed to write the management token to {}", file.display()))?;
     }
     Ok(server)
 }

@@ -1,4 +1,5 @@
-//! ◇ What this agent says to others: opened when there is something to answer them with.
+//! Wires up the agent's RPC, PKI and membership. The listeners start last, once requests can be
+//! served.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -33,20 +34,21 @@ use crate::cluster::rpc::server::{self, Port};
 use crate::cluster::rpc::server_addresses::ServerAddresses;
 use crate::cluster::rpc::server_picker::{AnyServer, Leader, Way};
 
-/// What it takes to speak to other agents. Clones share the nodes that are connected.
+/// Resources for communicating with other agents. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Wire {
     tls: Tls,
     nodes: Nodes,
     peers: Peers,
-    /// Where the servers are; of a server, the others.
+    /// Known server addresses. On a server, the addresses of its peers.
     servers: ServerAddresses,
-    /// What they say of it.
+    /// Whether the servers accepted this node.
     welcome: Welcome,
     tasks: Tasks,
 }
 
-/// Has a server look for the others where its owner says that they are now, or where they were when it has lost its own data.
+/// Extends a server's join addresses with those in `peers.json`, and with its former peers if it
+/// lost its Raft data.
 pub(crate) fn rejoin(config: &mut Config) {
     join_lost(config);
     if let Some(role) = config.server.as_mut().filter(|_| !config.ephemeral) {
@@ -54,7 +56,8 @@ pub(crate) fn rejoin(config: &mut Config) {
     }
 }
 
-/// A server that had others beside it and has lost its own data joins them as a new one: alone it would run their jobs a second time.
+/// Makes a server that lost its Raft data rejoin its former peers as a new member. Bootstrapping
+/// alone would run their jobs a second time.
 fn join_lost(config: &mut Config) {
     let file = Wire::servers_file(config);
     let named = config.client.as_ref().map(|client| client.servers.clone());
@@ -67,12 +70,14 @@ fn join_lost(config: &mut Config) {
     let kept = ServerAddresses::new(named.unwrap_or_default(), Some(file.clone()));
     let others = kept.told();
     if others.is_empty() {
-        // It begins a cluster of its own, and what it was a node of before says nothing there.
+        // The server bootstraps a new cluster, so the ACL mode of an earlier cluster no longer
+        // applies.
         kept.note_acl(false);
     } else {
         tracing::warn!(
-            "this server had others beside it and has lost its own data, so it joins {} as a new one; to begin a cluster of its own \
-             instead, stop it, delete `{}`, and start it",
+            "this server lost its Raft data but had peers, so it joins {} as a new member; \
+             hint: to bootstrap a new cluster instead, stop the agent, delete `{}` and start \
+             it again",
             others.join(", "),
             file.display()
         );
@@ -80,7 +85,7 @@ fn join_lost(config: &mut Config) {
     }
 }
 
-/// The file in the data directory in which an agent keeps where the servers are.
+/// File in the data directory that stores the known server addresses.
 pub(crate) const SERVERS: &str = "servers.json";
 
 impl Wire {
@@ -96,17 +101,17 @@ impl Wire {
         config.data_dir.join(SERVERS)
     }
 
-    /// Whether the servers wanted to know who asks when they were heard of last.
+    /// Returns whether the servers enforced ACLs at the last contact.
     pub(crate) fn remembers_acl(&self) -> bool {
         self.servers.have_acl()
     }
 
-    /// Looks once more for those that a server is to go on without.
+    /// Cancels a pending forced recovery if the lost peers are reachable again.
     pub(crate) async fn reconsider(&self, directory: &Path) {
         recovery_check::reconsider(directory, &self.peers).await;
     }
 
-    /// How raft reaches other servers.
+    /// Returns the Raft transport.
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
         Arc::new(self.peers.apart())
     }
@@ -119,7 +124,7 @@ impl Wire {
         Way::Any(AnyServer::new(self.servers.clone(), self.tls.clone(), self.tasks.clone()))
     }
 
-    /// Other agents, as the API asks them.
+    /// Returns the forwarder for HTTP API requests.
     pub(crate) fn others(
         &self,
         server: Option<&Server>,
@@ -133,7 +138,7 @@ impl Wire {
         Arc::new(Others { way, nodes, founding, servers, tasks: self.tasks.clone() })
     }
 
-    /// Sees to it that this agent's certificate stays good, if it is one that stead made.
+    /// Starts renewing the certificate, if the built-in CA issued it.
     fn renew(&self, config: &Config, founding: Option<&Founding>) {
         let Some(files) = config.tls.clone().filter(|files| files.is_own) else { return };
         let is_node = config.client.is_some() && founding.is_none();
@@ -147,7 +152,7 @@ impl Wire {
         }
     }
 
-    /// Lets others ask: at the port of a server, and over the connections that a node makes to servers.
+    /// Starts serving RPC: the listeners on a server, and the reverse connections on a client.
     pub(crate) fn open(
         &self,
         config: &Config,
@@ -162,7 +167,7 @@ impl Wire {
                 self.tasks.spawn("founding", looking.run(role.join.clone(), stop));
                 let (leading, stop) = (founding.clone(), self.tasks.stop_token());
                 self.tasks.spawn(
-                    "condition of servers",
+                    "server health",
                     server_health::watch(leading, server.clone(), stop),
                 );
             }
@@ -192,17 +197,17 @@ impl Wire {
                 let members = raft.members().into_iter().filter(|status| status.id != raft.id());
                 members.map(|status| status.member.address).collect()
             };
-            self.tasks.spawn("asked by members", by_each(asked, news, others, stop));
+            self.tasks.spawn("reverse connections to peers", by_each(asked, news, others, stop));
         } else {
             let servers = self.servers.clone();
             let news = servers.follow();
             let all = move || servers.all();
             let asked = asked.noting(self.welcome.clone());
-            self.tasks.spawn("asked by servers", by_each(asked, news, all, stop));
+            self.tasks.spawn("reverse connections to servers", by_each(asked, news, all, stop));
         }
     }
 
-    /// How this server comes into a cluster.
+    /// Builds the component that bootstraps or joins a cluster.
     pub(crate) fn founding(&self, config: &Config, server: &Server) -> anyhow::Result<Founding> {
         let expect = config.server.as_ref().map_or(1, |role| role.bootstrap_expect);
         let standing = match expect {
@@ -220,7 +225,7 @@ impl Wire {
     }
 }
 
-/// Lets the servers at these addresses ask this node, and others when they are told to be elsewhere.
+/// Maintains one reverse connection to each server address, and follows changes to the list.
 async fn by_each<T: Send + Sync>(
     asked: Asked,
     mut news: watch::Receiver<T>,
@@ -238,13 +243,13 @@ async fn by_each<T: Send + Sync>(
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropping it loses nothing: the next look sees the newest.
+            // Cancel-safe: the next iteration reads the latest list.
             changed = news.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// How other servers know this one.
+/// Returns this server's Raft member record.
 pub(crate) fn member(config: &Config) -> Member {
     Member {
         name: config.name.clone(),
@@ -255,7 +260,7 @@ pub(crate) fn member(config: &Config) -> Member {
     }
 }
 
-/// How the client reaches the servers.
+/// Returns the client's connection to the servers.
 pub(crate) fn upstream(
     server: Option<&Server>,
     wire: Option<&Wire>,
@@ -265,6 +270,6 @@ pub(crate) fn upstream(
         return Ok(Arc::new(OwnServer::new(server.clone(), others)));
     }
     let wire =
-        wire.context("reach the servers: agents speak to each other with certificates only")?;
+        wire.context("failed to connect to the servers: RPC requires TLS certificates")?;
     Ok(Arc::new(Servers::new(wire.to_any()).heeding(wire.welcome.clone())))
 }

@@ -1,18 +1,20 @@
-//! ◇ What is left of agents that keep nothing (`-dev`) and were killed: the next one ends their tasks.
+//! Finds the data directories of killed `-dev` agents, so that the next one can stop their tasks.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// What the directories of such agents begin with; the number of the process follows.
+/// Prefix of a `-dev` data directory. The agent's PID follows.
 const PREFIX: &str = "stead-dev-";
 
-/// Where an agent that keeps nothing has its files.
+/// Returns the data directory for a `-dev` agent in this process.
 pub(crate) fn own() -> PathBuf {
     std::env::temp_dir().join(format!("{PREFIX}{}", std::process::id()))
 }
 
-/// Directories beside `own` whose agent is no more. Anybody may make one of that name where temporary files are: only those
-/// count that this user made and nobody else may change.
+/// Returns the `-dev` data directories in the same parent directory whose agent has exited.
+///
+/// Any user can create such a name in the temporary directory. Only directories that this user owns
+/// and that other users cannot write count.
 pub(crate) fn beside(own: &Path) -> Vec<PathBuf> {
     let Some(entries) = own.parent().and_then(|dir| std::fs::read_dir(dir).ok()) else {
         return Vec::new();
@@ -31,7 +33,7 @@ pub(crate) fn beside(own: &Path) -> Vec<PathBuf> {
     entries.flatten().map(|entry| entry.path()).filter(is_left).collect()
 }
 
-/// Whether there is such a process. One that has ended may wait long for its parent to hear of it (proc(5), `stat`).
+/// Returns whether the process exists and is not a zombie (see `stat` in proc(5)).
 fn lives(id: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
     let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
@@ -49,7 +51,7 @@ mod tests {
     fn only_what_this_user_left_counts() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
-        // No process has a number that great.
+        // These PIDs exceed the kernel's maximum.
         for name in ["stead-dev-4000000001", "stead-dev-4000000002", "stead-dev-1", "other"] {
             create_dir(at(name)).unwrap();
         }

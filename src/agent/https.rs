@@ -1,4 +1,5 @@
-//! ◇ The API over TLS. Whoever serves a connection does its handshake, so that a slow one holds up nobody else.
+//! HTTPS listener for the API. The handshake runs in the task that serves the connection, so a slow
+//! client does not block the accept loop.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,19 +20,19 @@ use tokio_rustls::{Accept, TlsAcceptor};
 use crate::cluster::pki::reload::Renewed;
 use crate::cluster::pki::tls::{TlsError, authorities, certified_key};
 
-/// Files in PEM.
+/// PEM files for the HTTPS API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpsFiles {
-    /// The certificate that the API shows.
+    /// Server certificate.
     pub cert: PathBuf,
-    /// Its key.
+    /// Private key of the certificate.
     pub key: PathBuf,
-    /// The authority of those who may ask; none where everybody may.
+    /// CA that client certificates must chain to. `None` disables client verification.
     pub clients: Option<PathBuf>,
 }
 
 impl HttpsFiles {
-    /// Reads them, now and whenever they have changed.
+    /// Loads the files into an acceptor that reloads when they change.
     pub(crate) fn acceptor(&self) -> Result<Arc<Renewed<TlsAcceptor>>, TlsError> {
         let files = self.clone();
         let paths = [&self.cert, &self.key].into_iter().chain(&self.clients);
@@ -62,7 +63,7 @@ impl HttpsFiles {
     }
 }
 
-/// A listener whose connections are secured.
+/// TCP listener that wraps each connection in TLS.
 pub(crate) struct Secured(pub(crate) TcpListener, pub(crate) Arc<Renewed<TlsAcceptor>>);
 
 impl Listener for Secured {
@@ -82,7 +83,7 @@ impl Listener for Secured {
     }
 }
 
-/// A connection that is secured by whoever first reads or writes on it.
+/// TLS connection that performs its handshake on the first read or write.
 pub(crate) enum Connection {
     Shaking(Box<Accept<TcpStream>>),
     Open(Box<TlsStream<TcpStream>>),
@@ -130,7 +131,7 @@ impl AsyncWrite for Connection {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Open(stream) => Pin::new(stream).poll_shutdown(cx),
-            // Nothing was said on it; dropping it closes it.
+            // No application data was sent, and dropping the stream closes it.
             Self::Shaking(_) => Poll::Ready(Ok(())),
         }
     }

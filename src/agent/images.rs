@@ -1,4 +1,4 @@
-//! ◇ The images of this agent's own client, as the API asks for them.
+//! Implements the image API (`/v1/client/images`) on the local client's image store.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
@@ -22,12 +22,12 @@ use stead_image::{
 use stead_sys::error::{self, Kind};
 use tokio::sync::Notify;
 
-/// Between two looks at how far layers are: often enough for a bar to run, seldom enough to cost nothing.
+/// Minimum interval between progress events: smooth enough for a progress bar, at negligible cost.
 const PACE: Duration = Duration::from_millis(100);
-/// Shorter beginnings of an id are not looked for.
+/// Minimum length of an image ID prefix.
 const MIN_ID: usize = 6;
 
-/// The images of this agent's own client.
+/// Image API of the local client.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnImages {
     pub(crate) node: Node,
@@ -81,7 +81,8 @@ impl OwnImages {
         found.map(|summary| info(summary, &users)).collect()
     }
 
-    /// What `text` names: an id or the beginning of one where there is such an image, else a name.
+    /// Resolves `text` as an image name, ID or ID prefix. An existing name takes precedence over a
+    /// prefix.
     fn find(&self, text: &str, platform: Option<Platform>) -> LocalResult<Request> {
         let beginning = text.strip_prefix("sha256:").unwrap_or(text);
         let is_id = beginning.len() >= MIN_ID && beginning.bytes().all(|b| b.is_ascii_hexdigit());
@@ -101,7 +102,7 @@ impl OwnImages {
         match (found.next(), found.next()) {
             (Some(one), None) => Ok(Request::new(Reference::Id(one.id))),
             (Some(_), Some(_)) => {
-                let text = format!("several images have an id that begins with `{beginning}`");
+                let text = format!("image ID prefix `{beginning}` matches multiple images");
                 Err(NodeApiError { kind: Kind::Conflict, text })
             }
             (None, _) => {
@@ -111,7 +112,7 @@ impl OwnImages {
         }
     }
 
-    /// Why an image cannot be removed: who uses it.
+    /// Builds the error that names the users of an image that cannot be removed.
     fn in_use(&self, request: &Request) -> NodeApiError {
         let image = self.store.find(request);
         let mut text = format!("image `{}` is in use by ", request.reference);
@@ -119,7 +120,7 @@ impl OwnImages {
         let mut users =
             users.iter().filter(|user| Some(user.image) == image.as_ref().map(|i| i.id));
         let Some(first) = users.next() else {
-            text.push_str("a pull or a task that is just being started: try again");
+            text.push_str("a pull or a starting task; hint: retry shortly");
             return NodeApiError { kind: Kind::Conflict, text };
         };
         // Writing to a String cannot fail.
@@ -138,7 +139,8 @@ impl OwnImages {
         NodeApiError { kind: Kind::Conflict, text }
     }
 
-    /// Does `work` and tells of it. Up to the first thing to tell what goes wrong is no event but an error.
+    /// Runs `work` and streams its progress. A failure before the first event is returned as an
+    /// error instead of a stream item.
     async fn events<F, W>(&self, work: W) -> LocalResult<ImageEvents>
     where
         W: FnOnce(Store, Progress) -> F,
@@ -159,10 +161,10 @@ impl OwnImages {
     }
 }
 
-/// How far a pull is, noted by many threads and looked at now and then.
+/// Progress of a pull, updated by many threads and sampled periodically.
 #[derive(Debug, Default)]
 struct Board {
-    /// Leaf: only ever held for a few instructions.
+    /// Leaf lock: held briefly, and no other lock is taken under it.
     state: Mutex<BoardState>,
     changed: Notify,
 }
@@ -175,7 +177,7 @@ struct BoardState {
 }
 
 impl BoardState {
-    /// A layer that something is about to be noted of.
+    /// Returns the layer's entry and marks it as changed.
     fn layer(&mut self, id: Digest) -> &mut LayerProgress {
         self.changed.insert(id);
         self.progress.entry(id).or_insert_with(|| LayerProgress {
@@ -212,7 +214,7 @@ impl Board {
         self.changed.notify_one();
     }
 
-    /// What has changed since it was last taken.
+    /// Returns the changes since the previous call.
     fn take(&self) -> Vec<ImageEvent> {
         let mut state = self.state();
         let mut events: Vec<ImageEvent> =
@@ -224,7 +226,7 @@ impl Board {
     }
 }
 
-/// A stream of events in the making: dropping it drops the work.
+/// State of an event stream. Dropping it cancels the work.
 struct Telling {
     own: OwnImages,
     work: Option<BoxFuture<'static, Result<Vec<Image>, ImageError>>>,
@@ -247,7 +249,7 @@ impl Telling {
             let done = tokio::select! {
                 biased;
                 done = work => Some(done),
-                // What was noted stays on the board, so nothing is lost with the notice.
+                // Cancelling this branch loses nothing: the changes stay in `PullProgress`.
                 () = paced => None,
             };
             self.waiting.extend(self.board.take().into_iter().map(Ok));
@@ -255,7 +257,8 @@ impl Telling {
                 self.work = None;
                 let end = done.map(|images| {
                     let ids: BTreeSet<Digest> = images.iter().map(|image| image.id).collect();
-                    // Kept no longer than this: what is told is how the store is afterwards.
+                    // Release the pins first, so that the response does not show the images as in
+                    // use.
                     drop(images);
                     ImageEvent::Images(self.own.infos(|id| ids.contains(id)))
                 });
@@ -321,7 +324,7 @@ impl Images for OwnImages {
             while let Some(piece) = archive.next().await {
                 let piece = piece.map_err(|error| NodeApiError {
                     kind: Kind::Invalid,
-                    text: format!("the archive did not come whole: {error}"),
+                    text: format!("failed to receive the complete archive: {error}"),
                 })?;
                 upload.write(&piece).await.map_err(|error| failed(&error))?;
             }
@@ -352,7 +355,7 @@ impl Images for OwnImages {
 
     fn gc(&self) -> BoxFuture<'_, LocalResult<RemovedImages>> {
         async move {
-            // What is used is pinned, also what a task is only being prepared with.
+            // Images in use are pinned, including those of tasks that are still being prepared.
             let gone = self.store.gc(&BTreeSet::new(), Duration::ZERO).await;
             gone.map(|gone| removed(&gone)).map_err(|error| failed(&error))
         }

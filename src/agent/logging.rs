@@ -1,4 +1,4 @@
-//! ◇ Where the agent's own log goes: stderr, as text or JSON, and to those who follow it through the API.
+//! Agent log output: text or JSON on stderr, copied to `/v1/agent/monitor` subscribers.
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
@@ -14,24 +14,25 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use super::config::Config;
 
-/// Lines that wait for one who reads slowly; what is older is lost to him.
+/// Lines buffered for a slow subscriber. Older lines are dropped.
 const WAITING: usize = 512;
 
-/// The lines of this process: it has one log, however many agents a test runs in it.
+/// Process-wide, because all agents that a test runs in one process share the log.
 static LINES: LazyLock<broadcast::Sender<(Level, Bytes)>> =
     LazyLock::new(|| broadcast::channel(WAITING).0);
 
-/// Begins logging. `STEAD_LOG` says more than a level when it is set (`stead::client=debug`).
+/// Initializes logging. `STEAD_LOG` overrides the level with a full filter, such as
+/// `stead::client=debug`.
 pub(crate) fn begin(config: &Config) {
-    // Of a server that is away it would say so several times a second.
+    // Below `error`, openraft logs an unreachable peer several times a second.
     let level = format!("stead={},openraft=error,warn", config.log_level);
     let filter = std::env::var("STEAD_LOG").ok().and_then(|text| EnvFilter::try_new(text).ok());
     let filter = filter
         .unwrap_or_else(|| EnvFilter::try_new(level).unwrap_or_else(|_| EnvFilter::new("info")));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Tee);
-    // Of a terminal that was closed it would tell that terminal, and panic.
+    // After the terminal closes, reporting the write error to that terminal would panic.
     let builder = builder.log_internal_errors(false);
-    // A second agent in one process (tests) finds logging begun; its messages go to the first's.
+    // A second agent in the same process (in tests) reuses the first agent's subscriber.
     if config.log_json {
         builder.json().try_init().unwrap_or_default();
     } else {
@@ -42,7 +43,7 @@ pub(crate) fn begin(config: &Config) {
     }
 }
 
-/// What is logged from now on, down to `least`, as far as the agent logs it at all.
+/// Streams new log lines of at least `min_level`. Lines below the agent's own level never appear.
 pub(crate) fn follow(least: Level) -> BoxStream<'static, Bytes> {
     let lines = futures::stream::unfold(LINES.subscribe(), move |mut lines| async move {
         loop {
@@ -50,21 +51,21 @@ pub(crate) fn follow(least: Level) -> BoxStream<'static, Bytes> {
                 Ok((level, line)) if level <= least => return Some((line, lines)),
                 Ok(_) => {}
                 Err(RecvError::Lagged(count)) => {
-                    let note = format!("({count} lines came faster than they were read)\n");
+                    let note = format!("({count} log lines dropped: the reader is too slow)\n");
                     return Some((note.into(), lines));
                 }
                 Err(RecvError::Closed) => return None,
             }
         }
     });
-    tracing::info!("the log is followed");
+    tracing::info!("log monitor attached");
     lines.boxed()
 }
 
 #[derive(Debug)]
 struct Tee;
 
-/// One line on its way.
+/// Writer for one log line.
 #[derive(Debug)]
 struct Line(Level);
 
@@ -83,7 +84,7 @@ impl MakeWriter<'_> for Tee {
 impl Write for Line {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if LINES.receiver_count() > 0 {
-            // The last one may just have gone.
+            // The last subscriber may have just disconnected.
             let _gone = LINES.send((self.0, Bytes::copy_from_slice(line))).is_err();
         }
         io::stderr().write_all(line)?;

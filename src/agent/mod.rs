@@ -1,16 +1,20 @@
-//! ◇ Config to running process to shutdown; the one room that sees both client and server.
+//! Assembles and runs an agent process. This is the only module that depends on both the client and
+//! the server.
 //!
 //! ```text
-//! files, flags ──config ◆──▶ Config ──build──▶ Built ──run──▶ … a signal … ──shutdown──▶ end
+//! files, flags ──config──▶ Config ──build──▶ Agent ──run──▶ signal ──shutdown──▶ exit
 //! ```
 //!
-//! - [`config`] settles what the agent is to be; wrong settings end it before anything is touched.
-//! - [`build`] opens the log, the state, the client and the listener, in the order in which they need each other.
-//! - [`mod@run`] waits for a signal; the shutdown goes the other way: listener, leader's loops, client's loops
-//!   (workloads stay), log. A second signal ends the process at once.
-//! - [`upstream`] is how the client reaches the servers on one box: a call; [`rpc`] is what agents say to each
-//!   other, and [`wire`] what this one needs of that. [`facts`] is what the API tells of
-//!   the agent itself, [`root`] where whoever is root here finds it.
+//! - `config` resolves the configuration. Invalid settings stop the agent before it changes
+//!   anything.
+//! - `build` starts the Raft log, the state store, the client and the listeners in dependency
+//!   order.
+//! - `run` waits for a signal, then shuts down in reverse order: listeners, leader loops, client
+//!   loops (tasks keep running), Raft. A second signal exits immediately.
+//! - `upstream` connects the client to a server in the same process. `cluster` wires up RPC, PKI
+//!   and
+//!   membership for agents on different hosts.
+//! - `self_info` serves `/v1/agent/self`, and `admin_socket` locates the root-only API socket.
 
 mod admin_socket;
 pub mod build;

@@ -1,4 +1,4 @@
-//! ◇ This agent's own client, as the API asks it.
+//! Implements the node API (`/v1/client/*`) on the client in this process.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -27,23 +27,23 @@ use tokio::sync::mpsc;
 
 use super::images::OwnImages;
 
-/// So much of a file is read at once.
+/// Bytes per file read.
 const PIECE: usize = 64 * 1024;
 
-/// This agent's own client.
+/// Node API of the local client.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnNode {
     pub(crate) node: Node,
-    /// Its images; none on a node that runs no containers.
+    /// `None` on a node without an image store.
     pub(crate) images: Option<OwnImages>,
-    /// Sessions of commands in tasks.
+    /// Owns the exec sessions.
     pub(crate) tasks: Tasks,
-    /// Whether people may run commands in its tasks.
+    /// False when `disable_remote_exec` is set.
     allows_exec: bool,
 }
 
 fn broken(what: &str, error: &std::io::Error) -> NodeApiError {
-    NodeApiError { kind: Kind::Internal, text: format!("{what}: {error}") }
+    NodeApiError { kind: Kind::Internal, text: format!("failed to {what}: {error}") }
 }
 
 fn info(file: stead_client::endpoint::FileInfo) -> FileInfo {
@@ -63,14 +63,13 @@ fn json<T: serde::Serialize>(value: &T) -> LocalResult<Value> {
 }
 
 impl OwnNode {
-    /// That client, with what it needs to be asked.
     pub(crate) fn new(node: Node, tasks: Tasks, allows_exec: bool) -> Self {
         let store = node.images().cloned();
         let images = store.map(|store| OwnImages { node: node.clone(), store });
         Self { node, images, tasks, allows_exec }
     }
 
-    /// `missing` is what is said when the allocation has no such task.
+    /// Fails with the message `missing` if the allocation has no such task.
     fn check_task(&self, alloc: &AllocId, task: &str, missing: String) -> LocalResult<()> {
         let tasks = self.node.tasks(alloc.as_str())?;
         if tasks.iter().any(|name| name == task) {
@@ -162,7 +161,7 @@ impl OwnNode {
         };
         let log = Follow::open(&dir, task, stream, origin, at_end)
             .await
-            .map_err(|error| broken(&format!("alloc {alloc}: open the log of {task}"), &error))?;
+            .map_err(|error| broken(&format!("open the log of task {task} in alloc {alloc}"), &error))?;
         let pieces = futures::stream::try_unfold(log, |log: Follow| async move {
             let next = log.next().await.map_err(|error| broken("read the log", &error))?;
             Ok(next.map(|(piece, log)| {
@@ -177,7 +176,7 @@ impl OwnNode {
     async fn open_exec(&self, alloc: &AllocId, request: ExecRequest) -> LocalResult<ExecSession> {
         self.check_task(alloc, &request.task, "task not found".to_owned())?;
         if !self.allows_exec {
-            let text = "its owner lets nobody run commands on this node (`client { disable_remote_exec = true }`)";
+            let text = "exec is disabled on this node (`client { disable_remote_exec = true }`)";
             return Err(NodeApiError { kind: Kind::Denied, text: text.to_owned() });
         }
         let size = request.tty.then_some(TerminalSize { width: 80, height: 24 });
@@ -206,7 +205,7 @@ impl OwnNode {
                         break;
                     }
                 }
-                // Its stdin is closed then. Its end is told by its output.
+                // Dropping the input closes the command's stdin. The output side reports the exit.
                 drop((told, to_task));
                 std::future::pending::<()>().await;
             };
@@ -222,11 +221,11 @@ impl OwnNode {
                     }
                 }
             };
-            // Whichever ends it, both halves go with it, and with them the command.
+            // Any branch drops both halves, which kills the command.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                // Whoever asked has gone.
+                // The caller disconnected.
                 () = tell.closed() => {}
                 () = pass_output => {}
                 () = pass_input => {}
@@ -236,27 +235,28 @@ impl OwnNode {
     }
 }
 
-/// A file that is read piece by piece.
+/// Streams a file in chunks.
 struct Reading {
     file: Arc<File>,
     name: String,
     at: u64,
-    /// So much is wanted of it at most.
+    /// Remaining byte limit.
     left: Option<u64>,
-    /// None when its end is the end.
+    /// `None` stops the stream at the end of the file.
     following: Option<Following>,
 }
 
-/// What it takes to go on at the end of a file.
+/// State for following a file past its end.
 struct Following {
     node: Node,
     alloc: AllocId,
     watch: Watch,
-    /// Whether something was seen, and the rest of the file is read before it is looked at.
+    /// Set after an inotify event. The rest of the file is read before checking whether it was
+    /// replaced.
     is_stirred: bool,
 }
 
-/// How long a file may be away while it is replaced.
+/// Time a file may be missing while it is being replaced.
 const REPLACED: Duration = Duration::from_millis(250);
 
 impl Reading {
@@ -300,7 +300,8 @@ impl Reading {
         }
     }
 
-    /// Finds out what is at the file's path now. Returns what clients are to be told of it.
+    /// Reopens the path to detect deletion, truncation or replacement. Returns the file event to
+    /// send, if any.
     async fn look_again(&mut self) -> LocalResult<Option<&'static str>> {
         let Some(Following { node, alloc, .. }) = &self.following else { return Ok(None) };
         let mut opened = node.open(alloc.as_str(), &self.name).await;
@@ -312,7 +313,7 @@ impl Reading {
             self.following = None;
             return Ok(Some("file deleted"));
         };
-        let failed = |error: std::io::Error| broken("look at the file", &error);
+        let failed = |error: std::io::Error| broken("stat the file", &error);
         let (now, before) =
             (opened.metadata().map_err(failed)?, self.file.metadata().map_err(failed)?);
         if now.ino() == before.ino() && now.len() >= self.at {
@@ -327,7 +328,7 @@ impl Reading {
 
 fn watch(file: &File) -> std::io::Result<Watch> {
     let watch = Watch::new()?;
-    // A file that is deleted while it is open has one link less.
+    // Deleting an open file lowers its link count, which raises `IN_ATTRIB`.
     watch.add(file, Wanted::IN_MODIFY | Wanted::IN_ATTRIB | Wanted::IN_MOVE_SELF)?;
     Ok(watch)
 }
@@ -369,7 +370,7 @@ impl Local for OwnNode {
         let images = self.images.as_ref().map(|images| -> &dyn Images { images });
         images.ok_or_else(|| NodeApiError {
             kind: Kind::NotFound,
-            text: "this node keeps no images".to_owned(),
+            text: "this node has no image store".to_owned(),
         })
     }
 }

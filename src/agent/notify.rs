@@ -1,4 +1,4 @@
-//! ◇ Tells systemd how the agent is (`sd_notify(3))`: a datagram to the socket it names. Without one, nothing.
+//! systemd notifications (`sd_notify(3)`). Does nothing unless `NOTIFY_SOCKET` is set.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -11,12 +11,14 @@ pub(crate) fn tell(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let sent = UnixDatagram::unbound().and_then(|socket| socket.send_to(state.as_bytes(), &path));
     if let Err(error) = sent {
-        tracing::debug!(%error, "systemd was not told `{state}`");
+        tracing::debug!(%error, "failed to send `{state}` to systemd");
     }
 }
 
-/// Whether systemd takes the whole machine down. Tasks are in no unit of its: it would end them last, after their network, and
-/// wait in vain for those that it must not end.
+/// Returns whether systemd is shutting down the host.
+///
+/// Tasks belong to no systemd unit. systemd would kill them last, after the network is down, and
+/// would wait in vain for processes that it must not kill.
 pub(crate) async fn machine_stops() -> bool {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return false;
@@ -27,8 +29,8 @@ pub(crate) async fn machine_stops() -> bool {
     said.is_ok_and(|said| said.is_ok_and(|said| said.stdout.starts_with(b"stopping")))
 }
 
-/// Tells systemd that the agent lives, twice in each interval that it asks for (`sd_watchdog_enabled(3)`). It is restarted when
-/// that stops, which is when its threads do nothing any more.
+/// Pings the systemd watchdog twice per interval (`sd_watchdog_enabled(3)`). systemd restarts the
+/// agent if the runtime hangs and the pings stop.
 pub(crate) fn watch(tasks: &Tasks) {
     let asked = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let Some(interval) = asked("WATCHDOG_USEC").filter(|interval| *interval > 0) else { return };

@@ -1,16 +1,17 @@
-//! ◆ Credentials that a user of the command line has for a registry, found as the agent would find its own.
+//! Reads a CLI user's registry credentials from docker's `config.json`, with the same lookup as the
+//! agent. Pure: no I/O, clock or randomness.
 
 use anyhow::Context as _;
 use stead_image::{Auth, Reference, docker_login};
 
-/// What to show a registry: a name and a password, or a token.
+/// Registry credentials: a username and password, or a token.
 #[derive(Default)]
 pub struct Login {
-    /// The user's name.
+    /// Username for basic authentication.
     pub username: String,
-    /// The password.
+    /// Password for basic authentication.
     pub password: String,
-    /// A token in their place.
+    /// Bearer token, used instead of a username and password.
     pub token: String,
 }
 
@@ -20,8 +21,8 @@ impl std::fmt::Debug for Login {
     }
 }
 
-/// What docker's `config.json` says for the registry of `image`; nothing when it says nothing, or when the image
-/// comes from no registry.
+/// Returns the credentials in docker's `config.json` for the registry of `image`. Returns `None` if
+/// there is no entry or the image is not from a registry.
 pub fn from_docker_config(config: &[u8], image: &str) -> anyhow::Result<Option<Login>> {
     let reference: Reference = image.parse()?;
     let Reference::Registry(name) = reference else { return Ok(None) };

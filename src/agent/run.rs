@@ -1,4 +1,4 @@
-//! ◇ From flags to a running agent to its end.
+//! Agent lifecycle: resolves the configuration, starts the agent, handles signals and shuts down.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -20,12 +20,12 @@ use super::cluster::SERVERS;
 use super::config::{self, Config, Machine, Options};
 use super::{dev_cleanup, logging, notify};
 
-/// How long each part has to end.
+/// Time each subsystem has to stop.
 const GRACE: Duration = Duration::from_secs(5);
-/// Files that an agent must be allowed to open.
+/// Minimum open file limit.
 const LEAST_FILES: u64 = 1024;
 
-/// Runs an agent until it is told to stop.
+/// Runs an agent until it receives a termination signal.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let mut config = settle(options)?;
     if options.end_tasks {
@@ -35,79 +35,81 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    let most = open_files::raise_limit().context("raise the number of open files")?;
-    // With hardly any it would take tasks that run for dead.
+    let most = open_files::raise_limit().context("failed to raise the open file limit")?;
+    // An agent that runs out of descriptors would mistake running tasks for dead ones.
     anyhow::ensure!(
         most >= LEAST_FILES,
-        "the agent may open only {most} files and needs {LEAST_FILES}: raise the limit with `ulimit -n`, or `LimitNOFILE` in its unit"
+        "the open file limit is {most}, but the agent needs at least {LEAST_FILES}; hint: \
+         raise it with `ulimit -n`, or `LimitNOFILE` in the systemd unit"
     );
-    // Before any thread exists: a shim that dies leaves its task to this process.
-    become_subreaper().context("become the reaper of tasks whose shim dies")?;
+    // Must precede the first thread. The task of a crashed shim is reparented to this process.
+    become_subreaper().context("failed to become a child subreaper")?;
     let ephemeral = config.ephemeral.then(|| config.data_dir.clone());
-    let runtime = tasks::runtime().context("start the runtime")?;
+    let runtime = tasks::runtime().context("failed to start the async runtime")?;
     if ephemeral.as_ref().is_some_and(|own| end_left(own, options, &runtime) == Left::Interrupted) {
         return Ok(());
     }
     let result = runtime.block_on(live(config, options.end_tasks));
     let result = if options.end_tasks {
-        result.context("end the tasks of this node, whose agent must not run meanwhile")
+        result.context("failed to stop the tasks of this node (its agent must not be running)")
     } else {
         result
     };
     tasks::shut_down(runtime, GRACE);
-    // Why the agent ended comes first; one that refused to start has made nothing.
+    // The agent's own error takes precedence. An agent that failed to start may have created no
+    // directory.
     result.and(ephemeral.map_or(Ok(()), |dir| {
-        remove_tree::remove(&dir).with_context(|| format!("remove {}", dir.display()))
+        remove_tree::remove(&dir).with_context(|| format!("failed to remove {}", dir.display()))
     }))
 }
 
-/// What became of what killed agents had left.
+/// Result of cleaning up after killed `-dev` agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Left {
-    /// It is gone, or was told of.
+    /// Everything was removed, or the failures were logged.
     Settled,
-    /// This process was told to end meanwhile.
+    /// A termination signal arrived during the cleanup.
     Interrupted,
 }
 
-/// Ends what agents that keep nothing left beside `own` when they were killed.
+/// Stops the tasks and removes the directories of killed `-dev` agents.
 fn end_left(own: &Path, options: &Options, runtime: &Runtime) -> Left {
     for dir in dev_cleanup::beside(own) {
-        tracing::info!(dir = %dir.display(), "an agent that keeps nothing was killed; what it ran ends now");
+        tracing::info!(dir = %dir.display(), "stopping the tasks of a killed -dev agent");
         let left = Options { data_dir: Some(dir.clone()), ..options.clone() };
         let ended = settle(&left).and_then(|config| {
-            // Whoever asks for the API means the agent that comes.
+            // Use ephemeral ports, so that early API requests do not reach the cleanup agent.
             let config = Config { http_port: 0, rpc_port: 0, ..config };
             runtime.block_on(live(config, true))
         });
         match ended.and_then(|()| Ok(remove_tree::remove(&dir)?)) {
             Err(error) if error.is::<Interrupted>() => return Left::Interrupted,
-            Err(error) => tracing::warn!(error = %format!("{error:#}"), "something of it is left"),
+            Err(error) => tracing::warn!(error = %format!("{error:#}"), "failed to clean up after a killed -dev agent"),
             Ok(()) => {}
         }
     }
     Left::Settled
 }
 
-/// Told to end while it ended tasks.
+/// A termination signal arrived while tasks were being stopped.
 #[derive(Debug, thiserror::Error)]
-#[error("told to end before all tasks have; run it again")]
+#[error("interrupted before all tasks stopped; hint: run the command again")]
 struct Interrupted;
 
-/// What an agent would be with a configuration that is good.
+/// Summary of a valid configuration.
 #[derive(Debug, Clone)]
 pub struct Checked {
-    /// What its owner should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// What would keep it from starting on this machine, though not on another.
+    /// Problems that would prevent startup on this host, but not necessarily on another.
     pub obstacles: Vec<String>,
-    /// The ports of its API and of other agents.
+    /// HTTP port and RPC port.
     pub ports: [u16; 2],
-    /// Where its data is.
+    /// Data directory.
     pub data_dir: PathBuf,
 }
 
-/// Whether an agent would start with this configuration.
+/// Validates the configuration without starting an agent.
 pub fn check(options: &Options) -> anyhow::Result<Checked> {
     let config = settle(options)?;
     build::check_certificates(&config)?;
@@ -117,19 +119,21 @@ pub fn check(options: &Options) -> anyhow::Result<Checked> {
     Ok(Checked { warnings, obstacles, ports: [http_port, rpc_port], data_dir })
 }
 
-/// The addresses to listen on that this machine does not have, as after a move.
+/// Returns an error message for each bind address that this host does not have, such as after an IP
+/// change.
 fn foreign_addresses(config: &Config) -> Vec<String> {
     let wanted: BTreeSet<IpAddr> =
         config.http_bind.iter().copied().chain(build::rpc_address(config)).collect();
     let told = |address| {
         format!(
-            "this machine has no address {address} to listen on; change `bind_addr` or `addresses`"
+            "this host has no address {address} to listen on; hint: change `bind_addr` or \
+             `addresses`"
         )
     };
     wanted.into_iter().filter(|address| is_foreign(*address)).map(told).collect()
 }
 
-/// An agent that cannot start after a move must still be able to end its tasks.
+/// Drops unavailable bind addresses, so that an agent can still stop its tasks after an IP change.
 fn leave_foreign_addresses(config: &mut Config) {
     config.http_bind.retain(|address| !is_foreign(*address));
     if is_foreign(config.rpc_bind) {
@@ -142,13 +146,13 @@ fn is_foreign(address: IpAddr) -> bool {
         .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
-/// What of the configuration does not fit this machine as it is now.
+/// Returns warnings for settings that conflict with the current state of the host.
 fn look_around(config: &Config) -> Vec<String> {
     let Some(node) = config.client.as_ref().map(|client| &client.node) else { return Vec::new() };
     let missing = node.host_volumes.iter().filter(|(_, volume)| !volume.path.exists());
     let mut found: Vec<String> = missing
         .map(|(name, volume)| {
-            format!("`host_volume \"{name}\"`: there is no {}", volume.path.display())
+            format!("`host_volume \"{name}\"`: {} does not exist", volume.path.display())
         })
         .collect();
     let Some(network) = &node.network else { return found };
@@ -161,7 +165,8 @@ fn look_around(config: &Config) -> Vec<String> {
     };
     found.extend(fingerprint::addresses().iter().filter(|one| is_in_it(one)).map(|one| {
         format!(
-            "link `{}` has {} in {subnet}, so no group gets a network of its own: set another `client {{ bridge_network_subnet }}`",
+            "interface `{}` has address {} in {subnet}, so bridge networking is unavailable; \
+             hint: set a different `client {{ bridge_network_subnet }}`",
             one.interface, one.address
         )
     }));
@@ -170,8 +175,8 @@ fn look_around(config: &Config) -> Vec<String> {
 
 fn settle(options: &Options) -> anyhow::Result<Config> {
     let files = config::read::read(&options.config)?;
-    let hostname = nix::unistd::gethostname().context("find out the host's name")?;
-    // Text that is no UTF-8 is left out.
+    let hostname = nix::unistd::gethostname().context("failed to read the hostname")?;
+    // Skip variables that are not valid UTF-8.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
@@ -188,11 +193,11 @@ fn settle(options: &Options) -> anyhow::Result<Config> {
     Ok(config)
 }
 
-/// SIGHUP: a terminal was closed, or somebody wants the configuration to be read again.
+/// SIGHUP listener. The signal means a closed terminal or a reload request.
 struct Hangup(Option<Signal>);
 
 impl Hangup {
-    /// Under `nohup` it is ignored, and stays so.
+    /// Leaves SIGHUP ignored if it already is, as under `nohup`.
     fn listen() -> anyhow::Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -200,7 +205,7 @@ impl Hangup {
         if ignored.is_some_and(|mask| mask & 1 == 1) {
             return Ok(Self(None));
         }
-        Ok(Self(Some(signal(SignalKind::hangup()).context("listen for SIGHUP")?)))
+        Ok(Self(Some(signal(SignalKind::hangup()).context("failed to listen for SIGHUP")?)))
     }
 
     async fn heard(&mut self) {
@@ -214,13 +219,13 @@ impl Hangup {
 }
 
 async fn live(config: Config, end_tasks: bool) -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("failed to listen for SIGTERM")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("failed to listen for SIGINT")?;
     let mut hangup = Hangup::listen()?;
     let stop = Stop::new();
     let has_run = config.client.as_ref().is_some_and(|client| client.node.state_dir.exists());
     if end_tasks && !has_run {
-        tracing::info!("nothing has run on this node");
+        tracing::info!("no tasks have run on this node");
         return Ok(());
     }
     let is_kept = !config.ephemeral;
@@ -232,16 +237,16 @@ async fn live(config: Config, end_tasks: bool) -> anyhow::Result<()> {
         }
     };
     let Some(mut built) = begun.await? else {
-        // What was begun is as after a kill, which the next agent expects.
-        tracing::info!("told to end before it was ready");
+        // A partial startup looks like a crash, which the next agent recovers from.
+        tracing::info!("interrupted during startup");
         stop.cancel();
         return Ok(());
     };
     if end_tasks {
-        tracing::info!("what runs on this node ends now");
+        tracing::info!("stopping all tasks on this node");
         built.decide(Fate::Ends);
         return tokio::select! {
-            // Dropped only when the process is told to end; the next one goes on with it.
+            // Only a signal cancels the shutdown. The next run resumes it.
             () = built.shutdown(GRACE) => Ok(()),
             _ = terminate.recv() => Err(Interrupted.into()),
             _ = interrupt.recv() => Err(Interrupted.into()),
@@ -256,27 +261,28 @@ async fn live(config: Config, end_tasks: bool) -> anyhow::Result<()> {
             _ = interrupt.recv() => break "SIGINT",
             () = hangup.heard() => {
                 if !is_kept {
-                    // The terminal of one that is only tried was closed.
+                    // The terminal of a `-dev` agent was closed.
                     break "SIGHUP";
                 }
-                tracing::info!("told to reload: new certificates are in use already, other settings need a restart");
+                tracing::info!("received SIGHUP: certificates reload automatically, other settings require a \
+                 restart");
             }
         }
     };
     notify::tell("STOPPING=1");
     let ends = if !is_kept {
-        "all that it runs ends too"
+        "all tasks stop too"
     } else if notify::machine_stops().await {
         built.decide(Fate::Pauses);
-        "what it runs is stopped, and runs again when the machine does"
+        "tasks stop now and restart when the host boots"
     } else {
-        "what it runs goes on"
+        "tasks keep running"
     };
-    tracing::info!(reason, "stead stops; {ends}");
+    tracing::info!(reason, "stead is shutting down; {ends}");
     tokio::select! {
         () = built.shutdown(GRACE) => {}
-        _ = terminate.recv() => tracing::warn!("told again: ending at once"),
-        _ = interrupt.recv() => tracing::warn!("told again: ending at once"),
+        _ = terminate.recv() => tracing::warn!("received a second signal; exiting immediately"),
+        _ = interrupt.recv() => tracing::warn!("received a second signal; exiting immediately"),
     }
     Ok(())
 }

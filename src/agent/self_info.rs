@@ -1,4 +1,4 @@
-//! ◇ What the API tells of the agent itself.
+//! Data behind `/v1/agent/self`, `/v1/agent/members` and `/v1/status/*`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,20 +16,20 @@ use stead_server::Server;
 use super::config::Config;
 use super::logging;
 
-/// A server that is silent for so long has failed.
+/// A server without contact for this long is reported as failed.
 const LOST: Duration = Duration::from_secs(5);
 
-/// Facts of a running agent.
+/// Describes the running agent to the HTTP API.
 #[derive(Debug)]
 pub(crate) struct AgentFacts {
     config: Config,
     raft: Option<RaftHandle>,
     node: Option<NodeId>,
-    /// The last answer of `/v1/agent/self`: clients ask for it all the time, and it hardly changes.
+    /// Cached `/v1/agent/self` response. Clients poll it often and it rarely changes.
     own: Mutex<Own>,
 }
 
-/// What an agent tells of itself, and what it told it from.
+/// The cached response and the inputs it was built from.
 #[derive(Debug, Default)]
 struct Own {
     members: Vec<MemberStatus>,
@@ -128,7 +128,8 @@ impl AgentFacts {
     }
 }
 
-/// Nomad: how long tokens may live is told as 0 where nobody said it, and how long things are remembered as 30 s.
+/// Builds the `ACL` section as Nomad reports it by default: token TTL bounds of 0 and cache TTLs of
+/// 30 s.
 fn acl(acl: Option<Acl>) -> Value {
     const REMEMBERED: i64 = 30_000_000_000;
     json!({
@@ -157,7 +158,8 @@ impl Facts for AgentFacts {
     }
 
     fn members(&self) -> Value {
-        // The leader knows of each other when it was heard of; without one it counts who answers questions for votes.
+        // The leader tracks the last contact with each peer. Without a leader, replies to vote
+        // requests show which peers are up.
         let progress = self.raft.as_ref().map(RaftHandle::progress).unwrap_or_default();
         let is_lost = |id: u64| {
             let silence = progress.get(&id).map(|progress| progress.silence);

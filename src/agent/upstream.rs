@@ -1,4 +1,4 @@
-//! ◇ The servers as this agent's own client sees them: a call.
+//! `Upstream` for a client whose agent also runs a server: direct calls instead of RPC.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,13 +13,14 @@ use stead_sys::error;
 use crate::cluster::rpc::remote_upstream::Servers;
 use crate::cluster::rpc::watch_endpoint::learn;
 
-/// The server of this very agent, and the leader behind it for what only that can do.
+/// Calls the server in this process, and forwards writes to the leader when that server is a
+/// follower.
 #[derive(Debug)]
 pub(crate) struct OwnServer {
     server: Server,
-    /// None when this server speaks to no other.
+    /// `None` if RPC is not configured.
     others: Option<Servers>,
-    /// What the client was told last. Locked for moments only.
+    /// Cursor of the last response to the client. Never held across an await.
     seen: Mutex<SeenAllocs>,
 }
 
@@ -28,7 +29,7 @@ impl OwnServer {
         Self { server, others, seen: Mutex::default() }
     }
 
-    /// The leader, when this server is not.
+    /// Returns the connection to the leader, unless the local server is the leader.
     fn leader(&self) -> Option<&Servers> {
         self.others.as_ref().filter(|_| !self.server.is_leading())
     }

@@ -1,9 +1,10 @@
-//! ◆ JSON as Go's `encoding/json` reads it: the case of keys is ignored, `null` is the zero value, unknown keys
-//! are dropped (and noted), the last of equal keys wins.
+//! JSON decoding compatible with Go's `encoding/json`: keys are case-insensitive, `null` is the
+//! zero value, unknown keys are dropped (and recorded), and the last duplicate key wins.
 //!
-//! Works for every type that derives `Deserialize` with `#[serde(default)]`: serde tells which fields a
-//! struct has, so nothing has to be written per type. Free-form values (`serde_json::Value`) and maps keep
-//! their keys as they are.
+//! Works for every type that derives `Deserialize` with `#[serde(default)]`, because serde supplies
+//! the field names. Free-form values (`serde_json::Value`) and maps keep the case of their keys.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -16,7 +17,7 @@ use serde::de::{
 };
 use serde_json::{Map, Value};
 
-/// Why a body could not be read, and where in it.
+/// A decoding error, with the path of the offending value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodeError {
     path: Vec<String>,
@@ -58,24 +59,24 @@ fn join<'a>(segments: impl Iterator<Item = &'a String>) -> String {
     text
 }
 
-/// Reads a body. Unknown keys are dropped.
+/// Decodes a JSON body. Unknown keys are dropped.
 pub fn from_slice<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
     from_value(parse(body)?)
 }
 
-/// Reads a body as it is.
+/// Parses a JSON body into an untyped value.
 pub fn parse(body: &[u8]) -> Result<Value, DecodeError> {
     serde_json::from_slice(body).map_err(|error| {
         if error.is_eof() { de::Error::custom("unexpected EOF") } else { de::Error::custom(error) }
     })
 }
 
-/// Reads a value. Unknown keys are dropped.
+/// Decodes a JSON value. Unknown keys are dropped.
 pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, DecodeError> {
     T::deserialize(Decoder { value, path: None, dropped: None })
 }
 
-/// Reads a value and tells which keys were dropped, each with its full path.
+/// Decodes a JSON value and also returns the full path of each unknown key.
 pub fn from_value_noting<T: DeserializeOwned>(
     value: Value,
 ) -> Result<(T, Vec<String>), DecodeError> {
@@ -84,13 +85,13 @@ pub fn from_value_noting<T: DeserializeOwned>(
     Ok((read, dropped.into_inner()))
 }
 
-/// Where the decoder stands, innermost first.
+/// Position of the decoder, as a linked list from the innermost segment.
 struct Path<'a> {
     parent: Option<&'a Path<'a>>,
     segment: Segment<'a>,
 }
 
-/// A key, or the number of an item. Made into text only for those who are told.
+/// An object key or array index. Formatted only when an error or unknown key is reported.
 #[derive(Clone, Copy)]
 enum Segment<'a> {
     Key(&'a str),
@@ -134,14 +135,14 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The values of the known fields, in the order of `fields`.
+    /// Returns the values of the known fields, in the order of `fields`.
     fn known(self, fields: &'static [&'static str]) -> Result<Entries<'a>, DecodeError> {
         let (path, dropped) = (self.path, self.dropped);
         let object = self.object()?;
         let mut found: Vec<(usize, Value)> = Vec::with_capacity(object.len());
         let mut next = 0;
         for (key, value) in object {
-            // Most clients send fields in this order.
+            // Most clients send fields in declaration order, so search from the previous match.
             let (before, after) = fields.split_at(next);
             let exact = after.iter().position(|field| *field == key).map(|at| next + at);
             let exact = exact.or_else(|| before.iter().position(|field| *field == key));
@@ -154,7 +155,7 @@ impl<'a> Decoder<'a> {
                 dropped.borrow_mut().push(text);
             }
         }
-        // Of equal keys the last stays.
+        // The last duplicate key wins.
         found.reverse();
         found.sort_by_key(|(slot, _)| *slot);
         found.dedup_by_key(|(slot, _)| *slot);
@@ -176,7 +177,7 @@ fn unexpected(value: &Value, wanted: &str) -> DecodeError {
     de::Error::custom(format!("found {found}, expected {wanted}"))
 }
 
-/// Zero values for `null`, else what `serde_json` reads.
+/// Decodes `null` as the zero value and delegates everything else to `serde_json`.
 macro_rules! scalars {
     ($($method:ident => $visit:ident($zero:expr)),* $(,)?) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
@@ -337,7 +338,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
     }
 }
 
-/// A field with the name that serde has for it, or what a map holds.
+/// A struct field under its serde name, or a map entry.
 type Entry = (Cow<'static, str>, Value);
 
 struct Entries<'a> {

@@ -1,9 +1,9 @@
-//! ◆ Durations as Go has them.
+//! Go-compatible durations. Pure: no I/O, clock or randomness.
 
 use stead_model::Nanos;
 pub use stead_model::duration::{DurationError, format, parse};
 
-/// To the nearest whole `unit`, halves away from zero.
+/// Rounds to the nearest multiple of `unit`, with halves away from zero.
 #[must_use]
 pub fn round(duration: Nanos, unit: Nanos) -> Nanos {
     if unit.0 <= 0 {

@@ -1,9 +1,14 @@
-//! ◆ Nomad's JSON as clients send it: all-optional shapes, defaults, validation, diffs and filters.
+//! Nomad's wire format: request types with optional fields, defaults, validation, diffs and
+//! filters.
 //!
-//! Turns what came over the wire into [`crate::model`] nouns, or says why not. Knows no socket: `client.rs` (◇)
-//! is the HTTP client that the command line uses.
+//! Converts client JSON into `model` types or reports why it is invalid. `http` and the CLI call
+//! this crate; it opens no sockets.
 //!
-//! - [`decode`] reads JSON with Go's manners; [`job`] is the job tree as clients send it.
+//! - [`decode`] decodes JSON like Go's `encoding/json`.
+//! - [`job`] is the job tree as clients send it.
+//! - [`admission`] applies defaults and validates a job.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub mod acl;
 pub mod admission;

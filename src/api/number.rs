@@ -1,8 +1,9 @@
-//! ◆ Numbers, truth values and quoted text as Go reads and writes them.
+//! Go-compatible parsing of numbers and booleans, and string quoting (`strconv`).
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
-/// Why text is no number or truth value. The text is Go's, which clients know.
+/// An invalid number or boolean. Displays Go's error text, which clients match.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {}: {reason}", quote(.text))]
 pub struct ParseError {
@@ -21,7 +22,7 @@ impl ParseError {
     }
 }
 
-/// `1 t T TRUE true True` and their opposites.
+/// Parses `1`, `t`, `T`, `TRUE`, `true`, `True` and their false counterparts.
 pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
@@ -30,7 +31,7 @@ pub fn parse_bool(text: &str) -> Result<bool, ParseError> {
     }
 }
 
-/// A decimal integer.
+/// Parses a signed decimal integer.
 pub fn parse_int(text: &str) -> Result<i64, ParseError> {
     parse_signed("ParseInt", text)
 }
@@ -43,7 +44,7 @@ fn parse_signed(function: &'static str, text: &str) -> Result<i64, ParseError> {
     text.parse().map_err(|_| ParseError::range(function, text))
 }
 
-/// A decimal integer that is not negative.
+/// Parses an unsigned decimal integer.
 pub fn parse_uint(text: &str) -> Result<u64, ParseError> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return Err(ParseError::syntax("ParseUint", text));
@@ -51,7 +52,7 @@ pub fn parse_uint(text: &str) -> Result<u64, ParseError> {
     text.parse().map_err(|_| ParseError::range("ParseUint", text))
 }
 
-/// The permissions of a file: octal, at most twelve bits.
+/// Parses a file mode: octal, at most 12 bits.
 pub fn parse_mode(text: &str) -> Result<u16, ParseError> {
     if text.is_empty() || !text.bytes().all(|b| (b'0'..=b'7').contains(&b)) {
         return Err(ParseError::syntax("ParseUint", text));
@@ -62,7 +63,7 @@ pub fn parse_mode(text: &str) -> Result<u16, ParseError> {
         .ok_or_else(|| ParseError::range("ParseUint", text))
 }
 
-/// Text in Go's double quotes: what cannot be printed is escaped.
+/// Quotes a string like Go's `strconv.Quote`, escaping control characters.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -75,7 +76,7 @@ pub fn quote(text: &str) -> String {
             '\n' => quoted.push_str("\\n"),
             '\r' => quoted.push_str("\\r"),
             '\t' => quoted.push_str("\\t"),
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             c if c.is_control() && c.is_ascii() => {
                 write!(quoted, "\\x{:02x}", u32::from(c)).unwrap_or_default();
             }

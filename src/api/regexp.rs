@@ -1,13 +1,13 @@
-//! ◆ Regular expressions that people write for Go's regexp package.
+//! Regular expressions written for Go's `regexp` package. Pure: no I/O, clock or randomness.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// Compiles an expression, or says why not, in Go's words where they are simple.
+/// Compiles a pattern. Common errors use Go's error text.
 ///
-/// Nomad: Go's package and this one agree on what they refuse (look-around, back references), except that
-/// Go counts to a thousand only.
+/// Go and the `regex` crate both reject look-around and backreferences. Go also limits repeat
+/// counts to 1000, which is enforced here.
 pub fn compile(text: &str) -> Result<Regex, String> {
     let prefix = "error parsing regexp";
     match Regex::new(text) {
@@ -41,10 +41,10 @@ fn from<'a>(text: &'a str, mark: &str) -> &'a str {
     text.rfind(mark).and_then(|at| text.get(at..)).unwrap_or(text)
 }
 
-/// Go refuses counts above a thousand.
+/// Returns the first repetition whose count exceeds Go's limit of 1000.
 fn repeated_too_often(text: &str) -> Option<&str> {
     static REPEAT: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"\{([0-9]+)(,([0-9]*))?\}").expect("the pattern is a constant")
+        Regex::new(r"\{([0-9]+)(,([0-9]*))?\}").expect("constant pattern is valid")
     });
     let too_many = |digits: &str| digits.len() > 4 || digits.parse::<u32>().is_ok_and(|n| n > 1000);
     REPEAT

@@ -1,9 +1,10 @@
-//! ◆ Sizes for people, as Nomad's command line shows them and its configuration has them.
+//! Human-readable byte sizes, as printed by Nomad's CLI and written in its configuration.
+//! Pure: no I/O, clock or randomness.
 
 const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
-/// `4.0 KiB`, `20 MiB`.
-#[expect(clippy::cast_precision_loss, reason = "two digits are shown")]
+/// Formats a size with binary units: `4.0 KiB`, `20 MiB`.
+#[expect(clippy::cast_precision_loss, reason = "only two digits are printed")]
 pub fn binary(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");
@@ -18,7 +19,8 @@ pub fn binary(bytes: u64) -> String {
     }
 }
 
-/// The bytes of `100GB`, `512 MiB` or `1000`: `KB` is a thousand, `KiB` is 1024. None for anything else.
+/// Parses `100GB`, `512 MiB` or `1000` into bytes. `KB` is 1000 and `KiB` is 1024. Returns `None`
+/// for invalid input or on overflow.
 pub fn parse(text: &str) -> Option<u64> {
     let text = text.trim();
     let (number, unit) =

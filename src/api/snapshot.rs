@@ -1,6 +1,10 @@
-//! ◆ The file of a snapshot: gzip of lines of JSON, the first its manifest, each other a row.
+//! Snapshot file format: gzipped JSON lines. The first line is the manifest and each other line is
+//! a row.
 //!
-//! `zcat backup.snap | head -1` shows what it is. It is written and read as it comes, never held whole.
+//! `zcat backup.snap | head -1` prints the manifest. Files are streamed in both directions and
+//! never buffered in full.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
@@ -12,22 +16,22 @@ use sha2::{Digest as _, Sha256};
 use stead_model::snapshot::TableSize;
 use stead_model::{Manifest, StoredRow};
 
-/// The version of the layout. The secrets of tokens are sealed since 2, those of nodes since 3.
+/// Format version. Token secrets are encrypted since version 2, node secrets since version 3.
 const FORMAT: u32 = 3;
-/// No row is longer.
+/// Maximum size of one line.
 const LONGEST: u64 = 256 * 1024 * 1024;
 
-/// Why a file is no snapshot that can be used.
+/// An unusable snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// It is something else.
-    #[error("it is no snapshot of stead")]
+    /// The file is not a snapshot.
+    #[error("not a stead snapshot")]
     Other,
-    /// A newer binary wrote it.
-    #[error("it has format {0}, this binary knows up to {FORMAT}; use a newer one")]
+    /// The file was written by a newer version.
+    #[error("unsupported snapshot format {0}: this binary supports formats up to {FORMAT}; upgrade stead")]
     Newer(u32),
-    /// It ends too early, or was changed on its way.
-    #[error("it is damaged: {0}")]
+    /// The file is truncated or modified.
+    #[error("corrupt snapshot: {0}")]
     Damaged(String),
 }
 
@@ -35,7 +39,7 @@ fn damaged(error: &dyn std::fmt::Display) -> SnapshotError {
     SnapshotError::Damaged(error.to_string())
 }
 
-/// Counts rows and hashes them.
+/// Row counts, sizes and the running checksum.
 #[derive(Debug, Default)]
 struct Tally {
     tables: BTreeMap<String, TableSize>,
@@ -59,7 +63,8 @@ impl Tally {
     }
 }
 
-/// Writes `manifest`, which is completed, and `rows`, which are gone through twice.
+/// Writes a snapshot. Fills in the format, table sizes and checksum of `manifest`, so `rows` is
+/// called twice.
 pub fn write<R: Iterator<Item = StoredRow>>(
     out: impl Write,
     manifest: Manifest,
@@ -89,22 +94,22 @@ fn line(value: &impl serde::Serialize) -> io::Result<Vec<u8>> {
     Ok(line)
 }
 
-/// A snapshot that is read. As an iterator it gives its rows, and at the end an error when they are not all, or not those
-/// that were written.
+/// A snapshot reader. Iterates over the rows, and yields a final error if the row counts or the
+/// checksum differ from the manifest.
 #[derive(Debug)]
 pub struct Snapshot<R> {
-    /// What it says of itself.
+    /// The manifest from the first line.
     pub manifest: Manifest,
     lines: BufReader<GzDecoder<R>>,
     tally: Option<Tally>,
 }
 
 impl<R: Read> Snapshot<R> {
-    /// Begins to read.
+    /// Reads and validates the manifest.
     pub fn open(source: R) -> Result<Self, SnapshotError> {
         let mut lines = BufReader::with_capacity(1 << 16, GzDecoder::new(source));
         let first = next_line(&mut lines).map_err(|error| {
-            // What is no gzip has no header.
+            // A file without a gzip header is not a snapshot at all.
             let is_gzip = lines.get_ref().header().is_some();
             if is_gzip { damaged(&error) } else { SnapshotError::Other }
         })?;
@@ -119,10 +124,10 @@ impl<R: Read> Snapshot<R> {
 
     fn end(&self, tally: Tally) -> Option<SnapshotError> {
         if tally.tables != self.manifest.tables {
-            return Some(damaged(&"there are not as many rows as it says"));
+            return Some(damaged(&"row counts do not match the manifest"));
         }
         let is_same = tally.checksum() == self.manifest.checksum;
-        (!is_same).then(|| damaged(&"its rows are not those that were written"))
+        (!is_same).then(|| damaged(&"checksum mismatch"))
     }
 }
 
@@ -146,12 +151,12 @@ impl<R: Read> Iterator for Snapshot<R> {
     }
 }
 
-/// The next line with its end; empty when there is none.
+/// Returns the next line with its newline, or an empty vector at the end of the file.
 fn next_line(lines: &mut impl io::BufRead) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     lines.take(LONGEST).read_until(b'\n', &mut line)?;
     if line.last().is_some_and(|last| *last != b'\n') {
-        return Err(io::Error::other("a line has no end"));
+        return Err(io::Error::other("unterminated line"));
     }
     Ok(line)
 }
@@ -194,7 +199,7 @@ mod tests {
             let cut = at.index(file.len());
             prop_assert!(read(&file[..cut]).is_err(), "cut at {}", cut);
             file[cut] ^= flip;
-            // Some bits of a gzip file say nothing of what is in it.
+            // Some bits of a gzip file do not affect its contents.
             prop_assert!(read(&file).is_ok_and(|read| read == rows) || read(&file).is_err());
         }
     }
@@ -206,12 +211,12 @@ mod tests {
             writeln!(out, "{{\"Format\":{format}}}").unwrap();
             read(&out.finish().unwrap()).unwrap_err().to_string()
         };
-        assert_eq!(newer(9), "it has format 9, this binary knows up to 3; use a newer one");
-        assert_eq!(newer(0), "it is no snapshot of stead");
-        assert_eq!(read(b"hello").unwrap_err().to_string(), "it is no snapshot of stead");
+        assert_eq!(newer(9), "unsupported snapshot format 9: this binary supports formats up to 3; upgrade stead");
+        assert_eq!(newer(0), "not a stead snapshot");
+        assert_eq!(read(b"hello").unwrap_err().to_string(), "not a stead snapshot");
         let mut out = GzEncoder::new(Vec::new(), Compression::fast());
         writeln!(out, "{{\"Format\":1}}").unwrap();
         let cut = &out.finish().unwrap()[..14];
-        assert!(read(cut).unwrap_err().to_string().starts_with("it is damaged: "));
+        assert!(read(cut).unwrap_err().to_string().starts_with("corrupt snapshot: "));
     }
 }

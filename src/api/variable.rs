@@ -1,50 +1,50 @@
-//! ◆ A variable as clients send and see it.
+//! Variables in request and response bodies. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Items, Nanos, Timestamp, VariableMetadata};
 
 use super::duration::{self, DurationError};
 
-/// A variable.
+/// A variable in Nomad's JSON format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Variable {
-    /// Its namespace.
+    /// Namespace of the variable.
     pub namespace: String,
-    /// Its path.
+    /// Path within the namespace.
     pub path: String,
-    /// When it was made.
+    /// Raft index of its creation.
     pub create_index: u64,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: u64,
-    /// When it was made, in nanoseconds.
+    /// Creation time, in Unix nanoseconds.
     pub create_time: i64,
-    /// When its items last changed, in nanoseconds.
+    /// Time of the last change to the items, in Unix nanoseconds.
     pub modify_time: i64,
-    /// What it holds; none in lists.
+    /// Key-value pairs. Omitted in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub items: Option<Items>,
-    /// Its lock, while somebody holds it.
+    /// The lock, while it is held.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock: Option<Lock>,
 }
 
-/// The lock of a variable.
+/// A lock on a variable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Lock {
-    /// How long it is held without being renewed.
+    /// Duration after which the lock expires unless it is renewed.
     #[serde(rename = "TTL")]
     pub ttl: String,
-    /// How long nobody may acquire it after it ran out.
+    /// Duration after expiry during which the lock cannot be acquired.
     pub lock_delay: String,
-    /// Who holds it knows this.
+    /// Lock ID, which the holder needs to renew or release the lock.
     #[serde(rename = "ID")]
     pub id: String,
 }
 
 impl Lock {
-    /// Its times; fifteen seconds each unless it says otherwise.
+    /// Parses the TTL and the lock delay. Each defaults to 15 seconds.
     pub fn times(&self) -> Result<(Nanos, Nanos), DurationError> {
         let time = |text: &str| {
             if text.is_empty() { Ok(Nanos::from_secs(15)) } else { duration::parse(text) }
@@ -54,7 +54,7 @@ impl Lock {
 }
 
 impl Variable {
-    /// What everybody may know of a variable at that time.
+    /// Converts the metadata, without items. A lock that has expired at `now` is omitted.
     pub fn metadata(of: &VariableMetadata, now: Timestamp) -> Self {
         let lock = of.lock_at(now).map(|lock| Lock {
             ttl: duration::format(lock.ttl),
@@ -73,7 +73,7 @@ impl Variable {
         }
     }
 
-    /// All of a variable at that time.
+    /// Converts a variable with its items. A lock that has expired at `now` is omitted.
     pub fn whole(of: stead_model::Variable, now: Timestamp) -> Self {
         Self { items: Some(of.items), ..Self::metadata(&of.metadata, now) }
     }

@@ -1,4 +1,4 @@
-//! ◇ `agent`: run an agent.
+//! The `agent` command.
 
 use std::path::PathBuf;
 
@@ -6,79 +6,80 @@ use super::connection::Connection;
 use super::exit::{Failure, Outcome};
 use crate::agent;
 
-/// Run an agent: server and client in one unless told otherwise
+/// Run an agent (server and client by default)
 ///
-/// Without any configuration it listens on loopback and keeps its data in /var/lib/stead.
+/// Without configuration, the agent listens on the loopback interface and stores its data in
+/// /var/lib/stead. Flags override configuration files.
 #[derive(Debug, Default, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each flag that Nomad has")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(super) struct Args {
-    /// A configuration file, or a directory of them; may be given several times, later ones win
+    /// Configuration file or directory; repeatable, and later files override earlier ones
     #[arg(long, value_name = "PATH")]
     config: Vec<PathBuf>,
-    /// Keep nothing, log more: for trying things
+    /// Run in development mode: temporary state and debug logging
     #[arg(long)]
     dev: bool,
-    /// Be a server
+    /// Enable the server role
     #[arg(long)]
     server: bool,
-    /// Be a client
+    /// Enable the client role
     #[arg(long)]
     client: bool,
-    /// Where data is kept
+    /// Directory for the agent's state [default: /var/lib/stead]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Where allocations are kept; `alloc` below the data directory when not given
+    /// Directory for allocation data [default: `alloc` in the data directory]
     #[arg(long, value_name = "DIR")]
     alloc_dir: Option<PathBuf>,
-    /// Where the client keeps its own data; `client` below the data directory when not given
+    /// Directory for client state [default: `client` in the data directory]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// Address to listen on
+    /// IP address to listen on
     #[arg(long, value_name = "ADDR")]
     bind: Option<String>,
-    /// Name of the node
+    /// Node name [default: the hostname]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Data centre of the node
+    /// Datacenter of the node [default: dc1]
     #[arg(long, value_name = "NAME")]
     dc: Option<String>,
-    /// Class of the node
+    /// Node class, for use in job constraints
     #[arg(long, value_name = "NAME")]
     node_class: Option<String>,
-    /// Pool of the node
+    /// Node pool to register in [default: default]
     #[arg(long, value_name = "NAME")]
     node_pool: Option<String>,
-    /// Metadata of the node
+    /// Node metadata; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
-    /// Interface whose address is published
+    /// Network interface whose address is advertised for allocation ports
     #[arg(long, value_name = "NAME")]
     network_interface: Option<String>,
-    /// Servers that a client joins
+    /// Server addresses for a client to connect to, comma-separated
     #[arg(long, value_name = "ADDR,…")]
     servers: Vec<String>,
-    /// Servers of the cluster to join, as a server, a client or both
+    /// Server addresses of the cluster to join as a server, a client or both, comma-separated
     #[arg(long, alias = "retry-join", value_name = "ADDR,…")]
     join: Vec<String>,
-    /// The token that `operator join-token` made there; needed once
+    /// Token from `stead operator join-token`; only needed for the first join
     #[arg(long, value_name = "TOKEN")]
     join_token: Option<String>,
-    /// How many servers elect the first leader
+    /// Number of servers to wait for before bootstrapping the cluster
     #[arg(long, value_name = "COUNT")]
     bootstrap_expect: Option<u64>,
-    /// Refuse requests without a token
+    /// Enforce ACLs: reject requests without a valid token
     #[arg(long)]
     acl_enabled: bool,
-    /// End every task of this node, then the agent; jobs run again when an agent does
+    /// Stop all tasks on this node and exit; jobs run again when the agent next starts
     #[arg(long)]
     end_tasks: bool,
-    /// trace, debug, info, warn or error
+    /// Log level: trace, debug, info, warn or error [default: info]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// Log as JSON
+    /// Write logs as JSON
     #[arg(long)]
     log_json: bool,
-    /// Print the version and end
+    /// Print the version and exit
     #[arg(long)]
     version: bool,
 }

@@ -1,4 +1,4 @@
-//! ◇ `agent-info`: what an agent tells of itself.
+//! The `agent-info` command.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use super::exit::Outcome;
 use super::output;
 use super::output_format::Form;
 
-/// Show what an agent tells of itself
+/// Show status information about an agent
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(flatten)]

@@ -1,25 +1,27 @@
-//! ◇ `monitor`: follow an agent's own log.
+//! The `monitor` command, which streams an agent's logs.
 
 use super::connection::{Connection, failed};
 use super::exit::Outcome;
 use super::{output, resolve};
 
-/// Follow an agent's own log until it is interrupted
+/// Stream an agent's logs
+///
+/// Runs until interrupted. Messages below the agent's own log level are not available.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// trace, debug, info, warn or error; nothing is told that the agent does not log itself
+    /// Minimum log level: trace, debug, info, warn or error
     #[arg(long, default_value = "info")]
     log_level: String,
     /// Print each line as a JSON object
     #[arg(long)]
     json: bool,
-    /// Kept for Nomad's scripts; each line names its module anyway
+    /// Accepted for Nomad compatibility; every line already includes its module
     #[arg(long)]
     log_include_location: bool,
-    /// The agent of this node
+    /// ID or ID prefix of the client node to monitor [default: the local agent]
     #[arg(long, value_name = "ID", conflicts_with = "server_id")]
     node_id: Option<String>,
-    /// The server `leader`
+    /// Server to monitor; only `leader` is supported
     #[arg(long, value_name = "ID")]
     server_id: Option<String>,
 }

@@ -1,4 +1,8 @@
-//! ◆ What went wrong in allocations, from the events of their tasks: each thing is told once.
+//! Summarizes why allocations fail, from their task events and health checks.
+//!
+//! Used by `job status` and by deployment monitoring.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +11,7 @@ use stead_model::task::DRIVERS;
 
 use super::format::{self, list, number, text};
 
-/// What was told.
+/// Tracks reported failures, so that each is printed once.
 #[derive(Debug, Default)]
 pub(super) struct Troubles {
     told: BTreeSet<[String; 3]>,
@@ -15,7 +19,7 @@ pub(super) struct Troubles {
 }
 
 impl Troubles {
-    /// What is new in `allocs`, a line for each.
+    /// Returns one line for each failure in `allocs` that has not been reported yet.
     pub(super) fn find(&mut self, allocs: &[Value], verbose: bool) -> Vec<String> {
         let mut lines = Vec::new();
         for alloc in allocs {
@@ -23,7 +27,7 @@ impl Troubles {
             for (task, state) in alloc["TaskStates"].as_object().into_iter().flatten() {
                 for event in troubles(list(state, "Events")) {
                     let what = what(event);
-                    // That it is unhealthy says less than why.
+                    // "Alloc Unhealthy" adds nothing once its cause has been reported.
                     if text(event, "Type") == "Alloc Unhealthy"
                         && self.told.iter().any(|t| t[0] == id)
                     {
@@ -41,13 +45,13 @@ impl Troubles {
         lines
     }
 
-    /// Why an allocation does not run: what came last.
+    /// Returns the most recent failure of an allocation.
     pub(super) fn latest(&mut self, alloc: &Value, verbose: bool) -> Option<String> {
         let tasks = alloc["TaskStates"].as_object().into_iter().flatten();
         let events = tasks.flat_map(|(task, state)| {
             troubles(list(state, "Events")).map(move |event| (task, event))
         });
-        // That it is unhealthy, or was not found again, says less than why.
+        // Prefer an event that gives the cause over one that only gives the consequence.
         let says_why = |event: &Value| {
             !["Alloc Unhealthy", "Failed Restoring Task"].contains(&text(event, "Type"))
         };
@@ -59,7 +63,7 @@ impl Troubles {
         Some(line)
     }
 
-    /// What is new in the `checks` of an allocation that is to become healthy.
+    /// Returns one line for each failing check that has not been reported yet.
     pub(super) fn failing(&mut self, id: &str, checks: &Value, verbose: bool) -> Vec<String> {
         let checks = checks.as_object().into_iter().flat_map(|checks| checks.values());
         let mut lines = Vec::new();
@@ -68,11 +72,12 @@ impl Troubles {
             let output = text(check, "Output").lines().next().unwrap_or_default();
             let id_shown = format::id(id, verbose);
             if self.told.insert([id.to_owned(), service.to_owned(), name.to_owned()]) {
-                // Who gave it no name has one made of the service's.
+                // An unnamed check has a generated name, which only repeats the service name.
                 let is_named = !name.starts_with("service: ");
                 let name = if is_named { format!("\"{name}\" ") } else { String::new() };
                 lines.push(format!(
-                    "Allocation \"{id_shown}\", check {name}of service \"{service}\" fails: {output}"
+                    "Allocation \"{id_shown}\", check {name}of service \"{service}\" is \
+                     failing: {output}"
                 ));
                 self.latest = Some(id_shown);
             }
@@ -80,16 +85,17 @@ impl Troubles {
         lines
     }
 
-    /// Where more can be read, when anything was told.
+    /// Returns a hint about the last reported allocation, if any.
     pub(super) fn hint(&self) -> Option<String> {
         let id = self.latest.as_ref()?;
         Some(format!(
-            "hint: `stead alloc logs {id}` shows what it wrote, `stead alloc status {id}` all that happened"
+            "hint: `stead alloc logs {id}` shows the task's output, and `stead alloc status \
+             {id}` its events"
         ))
     }
 }
 
-/// What makes a node fit that was left out, for each reason of which that is known.
+/// Returns a hint for each constraint failure that a node configuration change would fix.
 pub(super) fn cures<'a>(metrics: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
     let reasons = metrics.filter_map(|metric| metric["ConstraintFiltered"].as_object());
     reasons.flat_map(|reasons| reasons.keys()).filter_map(|reason| cure(reason)).collect()
@@ -99,7 +105,8 @@ fn cure(reason: &str) -> Option<String> {
     let (what, name) = reason.split_once(": ")?;
     if what == "missing drivers" && !DRIVERS.contains(&name) {
         return Some(format!(
-            "there is no driver \"{name}\": `container` (or `docker`), `exec` and `raw_exec` are built in"
+            "unknown driver \"{name}\": the built-in drivers are `container` (alias \
+             `docker`), `exec` and `raw_exec`"
         ));
     }
     let block = match what {
@@ -111,10 +118,10 @@ fn cure(reason: &str) -> Option<String> {
         }
         _ => return None,
     };
-    Some(format!("a node has it with `{block}` in its agent's configuration, after a restart"))
+    Some(format!("add `{block}` to a node's agent configuration and restart the agent"))
 }
 
-/// The variable that a template waits for, when `what` says so.
+/// Extracts the path of the variable that a template is blocked on from an event message.
 fn missing_variable(what: &str) -> Option<&str> {
     let (_, rest) = what.split_once("nomad.var.block(")?;
     rest.split_once('@').map(|(path, _)| path)
@@ -126,13 +133,13 @@ fn what(event: &Value) -> String {
 
 fn line(id: &str, task: &str, what: &str) -> String {
     let cure = missing_variable(what)
-        .map_or_else(String::new, |path| format!("; `stead var put {path} NAME=VALUE` makes it"));
+        .map_or_else(String::new, |path| format!("; create it with `stead var put {path} NAME=VALUE`"));
     format!("Allocation \"{id}\", task \"{task}\": {what}{cure}")
 }
 
 fn troubles(events: &[Value]) -> impl Iterator<Item = &Value> {
     let before = std::iter::once("").chain(events.iter().map(|event| text(event, "Type")));
-    // What follows is the end that another task brought about.
+    // Later events were caused by the sibling's failure.
     let own = events.iter().take_while(|event| text(event, "Type") != "Sibling Task Failed");
     own.zip(before).filter_map(|(event, before)| {
         let is_trouble = match text(event, "Type") {
@@ -184,7 +191,7 @@ mod tests {
         let missing = "Missing: nomad.var.block(nomad/jobs/web@default.global)";
         let told = troubles.find(&alloc(&[event("Template", missing, 0)]), false);
         assert!(
-            told[0].ends_with("; `stead var put nomad/jobs/web NAME=VALUE` makes it"),
+            told[0].ends_with("; create it with `stead var put nomad/jobs/web NAME=VALUE`"),
             "{told:?}"
         );
     }
@@ -217,7 +224,7 @@ mod tests {
         let check = |status: &str| json!({ "c": { "Check": "up", "Service": "web", "Status": status, "Output": "refused\nmore" } });
         let mut troubles = Troubles::default();
         assert!(troubles.failing("7ef6e862-da86", &check("success"), false).is_empty());
-        let told = ["Allocation \"7ef6e862\", check \"up\" of service \"web\" fails: refused"];
+        let told = ["Allocation \"7ef6e862\", check \"up\" of service \"web\" is failing: refused"];
         assert_eq!(troubles.failing("7ef6e862-da86", &check("failure"), false), told);
         assert!(troubles.failing("7ef6e862-da86", &check("failure"), false).is_empty());
     }

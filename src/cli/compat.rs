@@ -1,15 +1,15 @@
-//! ◆ What scripts for Nomad say that means nothing here: flags without an effect, which are taken and named, and commands as
-//! they were called once.
+//! Compatibility with scripts written for Nomad: flags that are accepted without effect, legacy
+//! command names, and hints for commands that stead lacks. Pure: no I/O, clock or randomness.
 
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-/// Flags without an effect.
+/// Flags that the listed commands accept and ignore, with a warning.
 struct Unused {
     commands: &'static [&'static str],
     switches: &'static [&'static str],
-    /// Those that take a value.
+    /// Flags that take a value.
     valued: &'static [&'static str],
 }
 
@@ -59,7 +59,7 @@ const FLAGS: [Unused; 6] = [
     Unused { commands: &["var lock"], switches: &["verbose"], valued: &["backoff", "max-retry"] },
 ];
 
-/// Nomad's commands of before it had commands below commands.
+/// Nomad's legacy hyphenated commands, which predate subcommands.
 const FORMER: [&str; 7] = [
     "alloc-status",
     "eval-status",
@@ -70,7 +70,7 @@ const FORMER: [&str; 7] = [
     "server-members",
 ];
 
-/// Commands of Nomad's that are not there yet.
+/// Nomad commands that stead does not implement.
 const ABSENT: [&str; 20] = [
     "action",
     "auth-method",
@@ -94,7 +94,7 @@ const ABSENT: [&str; 20] = [
     "volume",
 ];
 
-/// The command of Nomad's that was asked for and is not there.
+/// Returns the unknown subcommand in `error` if it is an unimplemented Nomad command.
 pub(super) fn absent(error: &clap::Error) -> Option<&str> {
     match error.get(ContextKind::InvalidSubcommand)? {
         ContextValue::String(name) if ABSENT.contains(&name.as_str()) => Some(name),
@@ -102,7 +102,7 @@ pub(super) fn absent(error: &clap::Error) -> Option<&str> {
     }
 }
 
-/// What people type who know Docker, and what it is here.
+/// Docker commands and their stead equivalents.
 const ELSEWHERE: [(&str, &str); 7] = [
     ("ps", "stead job status"),
     ("up", "stead job run FILE"),
@@ -113,7 +113,7 @@ const ELSEWHERE: [(&str, &str); 7] = [
     ("images", "stead image list"),
 ];
 
-/// The command that was probably meant.
+/// Returns the stead equivalent of the unknown subcommand in `error` if it is a Docker command.
 pub(super) fn meant(error: &clap::Error) -> Option<&'static str> {
     let ContextValue::String(said) = error.get(ContextKind::InvalidSubcommand)? else {
         return None;
@@ -121,7 +121,7 @@ pub(super) fn meant(error: &clap::Error) -> Option<&'static str> {
     ELSEWHERE.iter().find(|(name, _)| name == said).map(|(_, here)| *here)
 }
 
-/// Writes the command of `args`, the program's name first, as it is called now.
+/// Expands a legacy command in `args` (program name first), such as `node-status` to `node status`.
 pub(super) fn renamed(args: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut args: Vec<String> = args.into_iter().collect();
     let former = args.get(1).filter(|name| FORMER.contains(&name.as_str()));
@@ -132,7 +132,7 @@ pub(super) fn renamed(args: impl IntoIterator<Item = String>) -> Vec<String> {
     args
 }
 
-/// The names of such flags of a command, and whether they take a value.
+/// Returns the ignored flags of the command at `path`, and whether each takes a value.
 fn flags(path: &str) -> impl Iterator<Item = (&'static str, bool)> {
     let of_command = FLAGS.iter().filter(move |flags| flags.commands.contains(&path));
     of_command.flat_map(|flags| {
@@ -145,7 +145,7 @@ fn below(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path} {name}") }
 }
 
-/// Lets `command`, which is called by `path`, and all below it take them.
+/// Adds the ignored flags, hidden, to `command` (at `path`) and its subcommands.
 pub(super) fn taken(command: Command, path: &str) -> Command {
     let names: Vec<String> =
         command.get_subcommands().map(|command| command.get_name().to_owned()).collect();
@@ -159,7 +159,7 @@ pub(super) fn taken(command: Command, path: &str) -> Command {
     })
 }
 
-/// Those that were given.
+/// Returns the ignored flags that appear on the command line.
 pub(super) fn given(matches: &ArgMatches) -> Vec<&'static str> {
     let (mut path, mut matches) = (String::new(), matches);
     while let Some((name, more)) = matches.subcommand() {

@@ -1,4 +1,4 @@
-//! ◇ `config …`: validate.
+//! The `config validate` command.
 
 use std::path::PathBuf;
 
@@ -8,14 +8,14 @@ use crate::agent;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Say whether an agent would start with a configuration
+    /// Check agent configuration files without starting an agent
     Validate(ValidateArgs),
 }
 
-/// Say whether an agent would start with a configuration
+/// Check agent configuration files without starting an agent
 #[derive(Debug, clap::Args)]
 pub(super) struct ValidateArgs {
-    /// Configuration files and directories of them, later ones win
+    /// Configuration files or directories; later files override earlier ones
     #[arg(value_name = "config_path", required = true)]
     config: Vec<PathBuf>,
 }

@@ -1,4 +1,5 @@
-//! ◇ Which agent a command talks to, from flags and environment.
+//! Builds the API client from flags and environment variables, and turns request errors into
+//! failures with hints.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -18,82 +19,85 @@ use crate::agent;
 use crate::cli::client::tls::TlsConfig;
 use crate::cli::client::{Client, ClientConfig, ClientError};
 
-/// Flags of every command that talks to an agent. Each also comes from `STEAD_…` or `NOMAD_…` in the environment.
+/// Global flags that select the agent. Each falls back to a `STEAD_…` or `NOMAD_…` environment
+/// variable.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Agent")]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(super) struct Connection {
-    // As an attribute: in a doc comment an address has to stand in angle brackets.
+    // The help is an attribute because rustdoc requires angle brackets around URLs in doc comments.
     #[arg(
         long,
         global = true,
         value_name = "ADDR",
-        help = "Address of the agent: http://host:port or unix:///path [default: the socket of the agent that you run here, else http://127.0.0.1:4646]"
+        help = "Agent address: http://host:port, https://host:port or unix:///path [env: STEAD_ADDR] \
+         [default: the local agent's Unix socket, else http://127.0.0.1:4646]"
     )]
     address: Option<String>,
-    /// Region of the servers to forward to
+    /// Region to send the request to [env: `STEAD_REGION`] [default: the agent's region]
     #[arg(long, global = true)]
     region: Option<String>,
-    /// Namespace to work in
+    /// Namespace to operate in; `*` lists across all namespaces [env: `STEAD_NAMESPACE`]
     #[arg(long, global = true)]
     namespace: Option<String>,
-    /// Secret of an ACL token
+    /// Secret ID of an ACL token [env: `STEAD_TOKEN`]
     #[arg(long, global = true)]
     token: Option<String>,
-    /// Certificate of the authority that an agent with https has
+    /// PEM file of the CA that signed the agent's certificate [env: `STEAD_CACERT`]
     #[arg(long, global = true, value_name = "FILE")]
     ca_cert: Option<PathBuf>,
-    /// Certificate to show to an agent that asks for one
+    /// PEM file of the client certificate, for mutual TLS [env: `STEAD_CLIENT_CERT`]
     #[arg(long, global = true, value_name = "FILE")]
     client_cert: Option<PathBuf>,
-    /// Its key
+    /// PEM file of the client certificate's private key [env: `STEAD_CLIENT_KEY`]
     #[arg(long, global = true, value_name = "FILE")]
     client_key: Option<PathBuf>,
-    /// Name in the agent's certificate, where that is not of its address
+    /// Name to verify in the agent's certificate [env: `STEAD_TLS_SERVER_NAME`] [default: the host
+    /// of the address]
     #[arg(long, global = true, value_name = "NAME")]
     tls_server_name: Option<String>,
-    /// Believe any certificate
+    /// Do not verify the agent's certificate (insecure) [env: `STEAD_SKIP_VERIFY`]
     #[arg(long, global = true, alias = "insecure")]
     tls_skip_verify: bool,
-    /// Print without colours
+    /// Disable colored output [env: `STEAD_CLI_NO_COLOR`, `NO_COLOR`]
     #[arg(long, global = true)]
     pub(super) no_color: bool,
-    /// Print with colours also when stdout is not a terminal
+    /// Use colors even if stdout is not a terminal [env: `STEAD_CLI_FORCE_COLOR`]
     #[arg(long, global = true)]
     pub(super) force_color: bool,
 }
 
-/// Where an agent listens unless it is told otherwise.
+/// Spellings of the default agent address.
 const USUAL: [&str; 2] = ["http://127.0.0.1:4646", "http://localhost:4646"];
 
-/// A setting from the environment: ours first, then Nomad's.
+/// Returns the first non-empty value of `STEAD_<name>` and `NOMAD_<name>`.
 pub(super) fn env(name: &str) -> Option<String> {
     let said = |prefix| std::env::var(format!("{prefix}{name}")).ok();
     ["STEAD_", "NOMAD_"].into_iter().filter_map(said).find(|value| !value.is_empty())
 }
 
 impl Connection {
-    /// Says so when others on the way to the agent could read what is sent.
+    /// Warns if `secret` is about to be sent over the network without TLS.
     pub(super) fn warn_of_open_way(&self, what: &str) {
         let address = self.client().config().address.clone();
         if !is_private(&address) {
             output::note(format!(
-                "warning: {what} goes to {address} unencrypted; run this on the agent's own machine, or through `ssh -L`"
+                "warning: {what} is sent to {address} unencrypted\nhint: run this command on the agent's host, or use HTTPS or an `ssh -L` tunnel"
             ));
         }
     }
 
-    /// The namespace that was asked for, `*` included.
+    /// Returns the namespace from the flag or the environment. It may be `*`.
     pub(super) fn namespace(&self) -> Option<String> {
         self.namespace.clone().or_else(|| env("NAMESPACE"))
     }
 
-    /// The region that was asked for.
+    /// Returns the region from the flag or the environment.
     pub(super) fn region(&self) -> Option<String> {
         self.region.clone().or_else(|| env("REGION"))
     }
 
-    /// A client of the agent.
+    /// Builds the API client.
     pub(super) fn client(&self) -> Client {
         let pick = |flag: &Option<String>, name: &str| {
             flag.clone().or_else(|| env(name)).unwrap_or_default()
@@ -103,7 +107,8 @@ impl Connection {
         if address.is_empty() {
             address = agent::root_address().unwrap_or_else(|| USUAL[0].to_owned());
         } else if is_nobody && USUAL.contains(&address.trim_end_matches('/')) {
-            // Nomad's people have it in their environment. Who runs the agent is known on its socket without a token.
+            // Nomad users often export the default address. Prefer the admin socket of the agent on
+            // that port, where the agent's user needs no token.
             address = agent::usual_port_address().unwrap_or(address);
         }
         Client::new(ClientConfig {
@@ -136,7 +141,7 @@ impl Connection {
         }
     }
 
-    /// Whether text may be coloured.
+    /// Whether output may use colors.
     pub(super) fn colors(&self) -> bool {
         let off = self.no_color
             || env("CLI_NO_COLOR").is_some()
@@ -146,27 +151,28 @@ impl Connection {
     }
 }
 
-/// Says once what is wrong with the server that was asked.
+/// Prints a server's health warning, once per process.
 fn tell_trouble(trouble: &str) {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| output::note(format!("warning: {trouble}")));
 }
 
-/// Says once that what is shown may be old.
+/// Warns, once per process, that the output comes from a stale read.
 fn tell_stale(why: &str) {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| {
         let why = why.trim();
-        output::note(format!("{why}\nMeanwhile this is what the server that was asked knew last"));
+        output::note(format!("{why}\nwarning: showing this server's last known state, which may be stale"));
     });
 }
 
-/// What a proxy before the agent wants to know, from `user:password`.
+/// Returns the HTTP Basic `Authorization` value for `user:password`, for a proxy in front of the
+/// agent.
 fn basic(user: Option<String>) -> String {
     user.map(|user| format!("Basic {}", STANDARD.encode(user))).unwrap_or_default()
 }
 
-/// Whether nobody else can read what is sent to this address: it does not leave the machine.
+/// Whether traffic to `address` is encrypted or stays on this host.
 fn is_private(address: &str) -> bool {
     if address.starts_with("unix://") || address.starts_with("https://") {
         return true;
@@ -177,7 +183,7 @@ fn is_private(address: &str) -> bool {
     host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
-/// Sends JSON and reads the answer, null when there is none. `what` was attempted.
+/// Sends `body` as JSON with PUT and decodes the response. An empty response decodes as null.
 pub(super) async fn put(
     client: &Client,
     path: &str,
@@ -190,7 +196,8 @@ pub(super) async fn put(
     if answer.body.is_empty() { Ok(Value::Null) } else { answer.json().map_err(failed(what)) }
 }
 
-/// Says what was attempted when a request failed, and what to do when no agent was reached.
+/// Returns a function that converts a request error to a failure prefixed with `context`, with a
+/// hint where one applies.
 pub(super) fn failed(what: &str) -> impl Fn(ClientError) -> Failure + '_ {
     move |error| {
         let failure = Failure::of(what, &error);
@@ -198,27 +205,31 @@ pub(super) fn failed(what: &str) -> impl Fn(ClientError) -> Failure + '_ {
             ClientError::Connect { source, .. } => failure.hint(way_out(&chain(&*source))),
             ClientError::Status { reason: Some(reason), .. } => failure.hint(reason),
             ClientError::Read { .. } => {
-                failure.hint("who was asked went away, or the right to hear more has ended")
+                failure.hint("the agent closed the connection, or the token expired or was revoked")
             }
             ClientError::Address { .. } | ClientError::Status { .. } => failure,
         }
     }
 }
 
-/// What to do about a connection that was not made, or answered nothing that is understood.
+/// Returns the hint for a connection error, chosen by its message.
 fn way_out(why: &str) -> &'static str {
     if why.contains("Permission denied") {
-        "its socket is for whoever runs the agent; others show a token: -address http://127.0.0.1:4646 -token …"
+        "only the agent's user can open its Unix socket; use sudo, or pass -address \
+         http://127.0.0.1:4646 -token <token>"
     } else if why.contains("certificate expired") {
-        "the agent's certificate has ended: a new one in its place is used at once (`stead tls cert create`)"
+        "the agent's certificate has expired; replace it (`stead tls cert create`) and the \
+         agent reloads it without a restart"
     } else if why.contains("UnknownIssuer") {
-        "name the authority that made the agent's certificate with -ca-cert"
+        "pass the CA that signed the agent's certificate with -ca-cert"
     } else if why.contains("invalid HTTP version") || why.contains("connection closed before") {
-        "does it speak HTTPS? then name it as https://… with -address"
+        "if the agent serves HTTPS, use an https:// address with -address"
     } else if why.contains("403 Forbidden") {
-        "the token does not allow it: commands in tasks need `alloc-exec` in the namespace, and `alloc-node-exec` where the task sees the host"
+        "the token is not authorized: exec requires the `alloc-exec` capability in the \
+         namespace, and `alloc-node-exec` for tasks without filesystem isolation"
     } else {
-        "is an agent running there? start one with `stead agent`, or name another with -address"
+        "check that the agent is running; start one with `stead agent`, or select another \
+         with -address"
     }
 }
 

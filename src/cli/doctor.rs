@@ -1,4 +1,4 @@
-//! ◇ `doctor`: says what on this machine is in stead's way, and what to do about it.
+//! The `doctor` command, which prints the findings of `setup::doctor`.
 
 use std::path::PathBuf;
 
@@ -6,13 +6,17 @@ use super::exit::{Failure, Outcome};
 use super::output::line;
 use crate::setup::doctor::{State, examine};
 
-/// Look for what on this machine stands in stead's way; ends with 1 when something does not work
+/// Check this host for problems that affect stead
+///
+/// Checks the kernel, cgroups, ports, clock, disk, DNS, firewall and agent configuration, and
+/// suggests a fix for each problem. Run it as root. Exits with 1 if any check reports an error;
+/// warnings do not affect the exit code.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Print the findings as JSON
     #[arg(long)]
     json: bool,
-    /// The agent's configuration, a file or directory [default: that of `stead setup`]
+    /// Agent configuration file or directory to check [default: /etc/stead]
     #[arg(long, value_name = "PATH")]
     config: Option<PathBuf>,
 }
@@ -21,17 +25,17 @@ pub(super) fn run(args: &Args) -> Outcome {
     let findings = examine(args.config.as_deref());
     if args.json {
         let text = serde_json::to_string_pretty(&findings);
-        line(text.map_err(|error| Failure::of("write the findings", &error))?);
+        line(text.map_err(|error| Failure::of("failed to encode the findings as JSON", &error))?);
     } else {
         for finding in &findings {
             let mark = match finding.state {
                 State::Good => "ok     ",
                 State::Warning => "warning",
-                State::Bad => "BAD    ",
+                State::Bad => "ERROR  ",
             };
             line(format!("{mark}  {:9}  {}", finding.check, finding.found));
             if let Some(cure) = &finding.cure {
-                line(format!("{:20}→ {cure}", ""));
+                line(format!("{:20}hint: {cure}", ""));
             }
         }
     }

@@ -1,41 +1,42 @@
-//! ◆ How a command ended, and the exit code that tells it.
+//! Result type of commands: an exit code, or a failure with a message and a hint.
+//! Pure: no I/O, clock or randomness.
 
 use stead_sys::error;
 
-/// Why a command did not do what was asked.
+/// A command's error, printed to stderr.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// What is printed.
+    /// Error message.
     pub(super) text: String,
-    /// What could be done next.
+    /// Suggested remedy, printed on its own line after `hint:`.
     pub(super) hint: Option<String>,
-    /// The exit code.
+    /// Process exit code.
     pub(super) code: u8,
 }
 
 impl Failure {
-    /// A failure with exit code 1.
+    /// Creates a failure with exit code 1.
     pub(super) fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), hint: None, code: 1 }
     }
 
-    /// "`what`: " and the error with its causes.
+    /// Creates a failure with the message `<context>: <error>: <causes>`.
     pub(super) fn of(what: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         Self::new(format!("{what}: {}", error::chain(error)))
     }
 
-    /// With another exit code.
+    /// Sets the exit code.
     pub(super) fn code(mut self, code: u8) -> Self {
         self.code = code;
         self
     }
 
-    /// With a hint.
+    /// Sets the hint.
     pub(super) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 }
 
-/// What a command returns: its exit code, or why it failed.
+/// The exit code of a command that ran to completion, or its failure.
 pub(super) type Outcome = Result<u8, Failure>;

@@ -1,11 +1,14 @@
-//! ◆ Go's flags: one dash or two, `-flag=true`, and no bundling of letters. Rewritten here into what the
-//! parser of arguments takes, so that people's fingers and scripts work unchanged.
+//! Rewrites Go-style flags into the form that clap parses.
+//!
+//! Go accepts one dash or two and `-flag=true`, and does not bundle single letters.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use clap::{Arg, Command};
 
-/// Rewrites arguments, the program's name first, for `program`: `-detach` → `--detach`, `-var=a=b` → `--var=a=b`, `-f`
-/// stays. A switch's `=true` is dropped, and `=false` drops the switch. From `--` on all stays as it is, and so does a
-/// command that is to be run in a task.
+/// Rewrites `args` (program name first) for `program`: `-detach` becomes `--detach`, `-var=a=b`
+/// becomes `--var=a=b`, and `-f` is unchanged. For a switch, `=true` is dropped and `=false` drops
+/// the switch. Arguments after `--`, and a trailing command to execute, are unchanged.
 pub(super) fn rewrite(args: impl IntoIterator<Item = String>, program: &Command) -> Vec<String> {
     let mut args = args.into_iter();
     let mut out: Vec<String> = args.next().into_iter().collect();
@@ -33,7 +36,7 @@ pub(super) fn rewrite(args: impl IntoIterator<Item = String>, program: &Command)
         }
         let name = arg.trim_start_matches('-');
         let (key, value) = name.split_once('=').map_or((name, None), |(k, v)| (k, Some(v)));
-        // The program's own flags go with every command.
+        // The root command's flags are global.
         let mut known = command.get_arguments().chain(program.get_arguments());
         let known = known.find(|flag| is_named(flag, key));
         let is_switch = known.is_some_and(|flag| !flag.get_action().takes_values());
@@ -68,7 +71,7 @@ fn is_named(flag: &Arg, key: &str) -> bool {
         || flag.get_short().is_some_and(|short| key.chars().eq([short]))
 }
 
-/// Whether the next argument is the flag's value.
+/// Whether the flag consumes the next argument as its value.
 fn takes_next(flag: &Arg) -> bool {
     flag.get_action().takes_values() && flag.get_num_args().is_none_or(|n| n.min_values() > 0)
 }
@@ -102,7 +105,7 @@ mod tests {
         assert_eq!(
             rewritten("stead job run -unheard-of=false x"),
             "stead job run --unheard-of=false x",
-            "for the parser to refuse"
+            "unknown flags are left for clap to reject"
         );
     }
 

@@ -1,4 +1,4 @@
-//! ◇ `fmt`: lay out HCL files.
+//! The `fmt` command.
 
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -10,24 +10,24 @@ use stead_sys::fs;
 use super::exit::{Failure, Outcome};
 use super::output;
 
-/// Lay out HCL files as people like to read them
+/// Format HCL files
 ///
-/// Files that are named, and those of a directory that end in .hcl or .nomad; those here when nothing is named. What comes from
-/// standard input (-) goes to standard output.
+/// Rewrites the given files, and the .hcl and .nomad files in the given directories, in canonical
+/// style. With `-`, reads stdin and writes to stdout.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Files and directories
+    /// Files or directories to format [default: the current directory]
     paths: Vec<PathBuf>,
-    /// Change nothing; end with 1 when a file would change
+    /// Do not write files; exit with 1 if any file is not formatted
     #[arg(long)]
     check: bool,
-    /// Print the names of files that change
+    /// Print the names of files whose formatting differs [default: true]
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     list: Option<bool>,
-    /// Change the files; with false, print them as they would be
+    /// Overwrite the files; with -write=false, print the result instead [default: true]
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     write: Option<bool>,
-    /// Also in directories below
+    /// Also format files in subdirectories
     #[arg(long)]
     recursive: bool,
 }
@@ -46,7 +46,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     for file in &files {
         match lay_out(file, args) {
             Ok(changed) => changes |= changed,
-            // The others are not to blame.
+            // Continue with the remaining files.
             Err(failure) => failures.push(failure),
         }
     }
@@ -60,7 +60,7 @@ pub(super) fn run(args: &Args) -> Outcome {
 }
 
 fn gather(directory: &Path, is_recursive: bool, files: &mut Vec<PathBuf>) -> Result<(), Failure> {
-    let what = || format!("read {}", directory.display());
+    let what = || format!("failed to read directory {}", directory.display());
     let entries = std::fs::read_dir(directory).map_err(|error| Failure::of(&what(), &error))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
@@ -77,7 +77,7 @@ fn gather(directory: &Path, is_recursive: bool, files: &mut Vec<PathBuf>) -> Res
     Ok(())
 }
 
-/// Returns whether the file is not as it should be.
+/// Formats one file. Returns whether its formatting differed.
 fn lay_out(file: &Path, args: &Args) -> Result<bool, Failure> {
     let name = file.to_string_lossy();
     let source = read_source(&name).map_err(|error| Failure::new(error.to_string()))?;
@@ -97,13 +97,13 @@ fn lay_out(file: &Path, args: &Args) -> Result<bool, Failure> {
         output::line(&name);
     }
     if changes && !args.check {
-        let what = format!("write {name}");
+        let what = format!("failed to write {name}");
         replace(file, &text).map_err(|error| Failure::of(&what, &error))?;
     }
     Ok(changes)
 }
 
-/// Puts the text in the file's place, whole or not at all.
+/// Replaces the file's content atomically, preserving its owner and mode.
 fn replace(file: &Path, text: &str) -> io::Result<()> {
     let path = file.canonicalize()?;
     let before = path.metadata()?;
@@ -111,11 +111,12 @@ fn replace(file: &Path, text: &str) -> io::Result<()> {
     let now = path.metadata()?;
     if (before.uid(), before.gid()) != (now.uid(), now.gid()) {
         let kept = chown(&path, Some(before.uid()), Some(before.gid()));
-        // Not everybody may give a file to its group.
+        // A user can only assign groups that they belong to, so failing to restore the group alone
+        // is tolerated.
         if before.uid() != now.uid() {
             kept?;
         }
     }
-    // What it was made with is less what this process takes away from every file.
+    // The new file's mode was reduced by the umask.
     std::fs::set_permissions(&path, before.permissions())
 }

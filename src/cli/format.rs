@@ -1,4 +1,4 @@
-//! ◆ How ids, times, sizes and JSON fields are shown.
+//! Formatting of IDs, times, durations and JSON for display. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 use stead_api::duration;
@@ -6,37 +6,37 @@ pub(super) use stead_api::size::binary as bytes;
 use stead_model::policy::PeriodicConfig;
 use stead_model::{Nanos, Timestamp};
 
-/// A text field of an answer; empty when it is not there.
+/// Returns a string field, or an empty string if it is missing.
 pub(super) fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
 }
 
-/// A whole number of an answer; 0 when it is not there.
+/// Returns an integer field, or 0 if it is missing.
 pub(super) fn number(value: &Value, field: &str) -> i64 {
     value[field].as_i64().unwrap_or_default()
 }
 
-/// Whether a field of an answer is true.
+/// Whether a boolean field is present and true.
 pub(super) fn is_true(value: &Value, field: &str) -> bool {
     value[field].as_bool().unwrap_or_default()
 }
 
-/// The elements of a list; none when it is null.
+/// Returns the elements of an array field, which may be null.
 pub(super) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value[field].as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// An id as people see it: eight characters, all with `verbose`.
+/// Shortens an ID to eight characters, unless `verbose`.
 pub(super) fn id(full: &str, verbose: bool) -> String {
     if verbose { full.to_owned() } else { full.get(..8).unwrap_or(full).to_owned() }
 }
 
-/// `<none>` for nothing.
+/// Replaces an empty string with `<none>`.
 pub(super) fn or_none(text: &str) -> String {
     if text.is_empty() { "<none>".to_owned() } else { text.to_owned() }
 }
 
-/// A time of nanoseconds, to the second; `N/A` for none.
+/// Formats Unix nanoseconds as RFC 3339, truncated to seconds. Zero is `N/A`.
 pub(super) fn time(nanos: i64) -> String {
     if nanos == 0 {
         return "N/A".to_owned();
@@ -44,30 +44,31 @@ pub(super) fn time(nanos: i64) -> String {
     Timestamp(nanos - nanos.rem_euclid(1_000_000_000)).rfc3339()
 }
 
-/// A time of RFC 3339 text, to the second; `N/A` for none.
+/// Truncates an RFC 3339 time to seconds. An unset or invalid time is `N/A`.
 pub(super) fn time_text(text: &str) -> String {
     Timestamp::parse_rfc3339(text).map_or_else(|| "N/A".to_owned(), |time| self::time(time.0))
 }
 
-/// When a periodic job is launched next, and how long it is until then; none when it is not.
+/// Formats the next launch of a periodic job. Returns `None` if it is disabled or has no future
+/// launch.
 pub(super) fn next_launch(periodic: &Value, now: i64) -> Option<String> {
     let config: PeriodicConfig = serde_json::from_value(periodic.clone()).ok()?;
     let next = config.next_launch(Timestamp(now)).filter(|_| config.enabled)?;
     Some(launch(next, now))
 }
 
-/// A launch, and how long it is until then.
+/// Formats a launch time followed by the time remaining.
 pub(super) fn launch(at: Timestamp, now: i64) -> String {
     format!("{} ({})", time(at.0), from_now(at, now))
 }
 
-/// How long it is until then.
+/// Formats the time until `at`, as in `5m0s from now`.
 pub(super) fn from_now(at: Timestamp, now: i64) -> String {
     let left = duration::round(at.since(Timestamp(now)), Nanos::from_secs(1));
     format!("{} from now", duration::format(left))
 }
 
-/// How long ago: the two largest units, as `1h2m ago`.
+/// Formats the time since `nanos` in its two largest units, as in `1h2m ago`.
 pub(super) fn ago(nanos: i64, now: i64) -> String {
     if nanos == 0 {
         return "N/A".to_owned();
@@ -76,7 +77,7 @@ pub(super) fn ago(nanos: i64, now: i64) -> String {
     format!("{} ago", span(secs))
 }
 
-/// Seconds as the two largest units: `3d4h`, `1h2m`, `5m3s`, `7s`.
+/// Formats seconds in their two largest units: `3d4h`, `1h2m`, `5m3s`, `7s`.
 pub(super) fn span(secs: i64) -> String {
     const UNITS: [(i64, &str); 6] =
         [(31_536_000, "y"), (2_592_000, "mo"), (86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];
@@ -93,7 +94,7 @@ pub(super) fn span(secs: i64) -> String {
     format!("{}{name}{rest}", secs / unit)
 }
 
-/// What people see of an answer when they ask for JSON: indented by four, as Nomad prints it.
+/// Pretty-prints JSON with four-space indentation, as Nomad does.
 pub(super) fn json(value: &Value) -> String {
     let mut out = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");

@@ -1,16 +1,18 @@
-//! ◆ Nomad's framed streams: JSON objects one after the other, each with a piece of a file in base64.
+//! Decoder for Nomad's file and log streams: concatenated JSON objects, each with a base64 chunk of
+//! the file. Pure: no I/O, clock or randomness.
 
 use base64::Engine as _;
 use serde_json::Value;
 
-/// Pieces of a stream that have not made a whole frame yet.
+/// Incremental frame decoder. Buffers an incomplete frame between calls.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     rest: Vec<u8>,
 }
 
 impl Frames {
-    /// Takes what came and returns the data of the frames that are whole now. A frame without data is a heartbeat.
+    /// Appends received bytes and returns the data of each completed frame. Frames without data are
+    /// heartbeats and are skipped.
     pub(super) fn push(&mut self, piece: &[u8]) -> Vec<Vec<u8>> {
         self.rest.extend_from_slice(piece);
         let mut stream = serde_json::Deserializer::from_slice(&self.rest).into_iter::<Value>();

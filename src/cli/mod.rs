@@ -1,8 +1,9 @@
-//! ◇ One file per command: arguments and a run function.
+//! The `stead` command line. Each command has one file with its arguments and a run function.
 //!
-//! Names, flags, columns and exit codes are Nomad's, so fingers and scripts work unchanged; one or two dashes
-//! are the same. A command reads its arguments, asks the agent over the API and prints; it decides nothing
-//! about the cluster. [`output`] is the only file that prints, [`exit`] tells how a command ended.
+//! Command names, flags, output columns and exit codes match Nomad's, so existing scripts work
+//! unchanged. Flags take one dash or two. A command parses its arguments, calls the agent's HTTP
+//! API and prints the result; all cluster logic is in the agent. Only `output` prints, and `exit`
+//! defines the exit codes.
 
 mod acl;
 mod agent;
@@ -48,11 +49,12 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use connection::Connection;
 use exit::Outcome;
 
-/// One binary that turns a single box into a production orchestrator
+/// Nomad-compatible workload orchestrator in a single binary
 #[derive(Debug, Parser)]
 #[command(
     name = "stead",
-    // As in Go: the last of equal flags counts. The way to a next page is to type more behind what was typed.
+    // As in Go, the last occurrence of a flag wins. Pagination relies on this: it appends
+    // `-page-token` to the previous command line.
     args_override_self = true,
     disable_version_flag = true,
     subcommand_required = true,
@@ -67,94 +69,94 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Say who may do what
+    /// Manage ACL policies, roles and tokens
     #[command(subcommand)]
     Acl(acl::Command),
-    /// Run an agent: server and client in one unless told otherwise
+    /// Run an agent (server and client by default)
     Agent(Box<agent::Args>),
-    /// Show what an agent tells of itself
+    /// Show status information about an agent
     AgentInfo(agent_info::Args),
-    /// Work with allocations
+    /// Inspect and control allocations
     #[command(subcommand)]
     Alloc(alloc::Command),
-    /// Work with an agent's configuration
+    /// Validate agent configuration
     #[command(subcommand)]
     Config(config::Command),
-    /// Work with deployments
+    /// Inspect and control deployments
     #[command(subcommand)]
     Deployment(deployment::Command),
-    /// Look for what on this machine stands in stead's way
+    /// Check this host for problems that affect stead
     Doctor(doctor::Args),
-    /// Work with evaluations
+    /// Inspect and delete evaluations
     #[command(subcommand)]
     Eval(eval::Command),
-    /// Work with the images of the node
+    /// Manage a node's container images
     #[command(subcommand)]
     Image(image::Command),
-    /// Work with jobs
+    /// Run, inspect and stop jobs
     #[command(subcommand)]
     Job(job::Command),
-    /// Lay out HCL files as people like to read them
+    /// Format HCL files
     Fmt(fmt::Args),
-    /// Follow an agent's own log
+    /// Stream an agent's logs
     Monitor(agent_monitor::Args),
-    /// Work with namespaces
+    /// Manage namespaces
     #[command(subcommand)]
     Namespace(namespace::Command),
-    /// Work with nodes
+    /// Inspect and manage client nodes
     #[command(subcommand)]
     Node(node::Command),
-    /// Look after the cluster
+    /// Administer the cluster: Raft, snapshots, keys and scheduler
     #[command(subcommand)]
     Operator(operator::Command),
-    /// Work with servers
+    /// Inspect and manage servers
     #[command(subcommand)]
     Server(server::Command),
-    /// Work with the catalogue of services
+    /// Inspect the service catalog
     #[command(subcommand)]
     Service(service::Command),
-    /// Make stead a service of this machine, or remove it
+    /// Install, upgrade or remove stead as a systemd service
     Setup(setup::Args),
-    /// Work with the whole system
+    /// Run cluster maintenance
     #[command(subcommand)]
     System(system::Command),
-    /// Show jobs, or whatever an id or a prefix names
+    /// List jobs, or show any object by ID or ID prefix
     Status(status::Args),
-    /// Make certificates for agents and the API
+    /// Create and inspect TLS certificates
     #[command(subcommand)]
     Tls(tls::Command),
-    /// Work with variables: what tasks need and others must not see
+    /// Manage variables (encrypted configuration and secrets)
     #[command(subcommand)]
     Var(var::Command),
     /// Print the version
     Version,
 
-    // Nomad: these stand for the longer form.
-    /// Same as `job run`
+    // Nomad's top-level aliases.
+    /// Alias of `job run`
     #[command(hide = true)]
     Run(job::run::Args),
-    /// Same as `job plan`
+    /// Alias of `job plan`
     #[command(hide = true)]
     Plan(job::plan::Args),
-    /// Same as `job stop`
+    /// Alias of `job stop`
     #[command(hide = true)]
     Stop(job::stop::Args),
-    /// Same as `job validate`
+    /// Alias of `job validate`
     #[command(hide = true)]
     Validate(job::validate::Args),
-    /// Same as `job init`
+    /// Alias of `job init`
     #[command(hide = true)]
     Init(job::init::Args),
-    /// Same as `job inspect`
+    /// Alias of `job inspect`
     #[command(hide = true)]
     Inspect(job::inspect::Args),
-    /// Same as `alloc logs`
+    /// Alias of `alloc logs`
     #[command(hide = true)]
     Logs(alloc::logs::Args),
-    /// Same as `alloc exec`
+    /// Alias of `alloc exec`
     #[command(hide = true)]
     Exec(alloc::exec::Args),
-    /// Same as `alloc fs`
+    /// Alias of `alloc fs`
     #[command(hide = true)]
     Fs(alloc::fs::Args),
 }
@@ -178,7 +180,7 @@ pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
         Err(error) => return refused(&error, wrong),
     };
     for name in unused {
-        output::note(format!("-{name} has no effect"));
+        output::note(format!("warning: -{name} is accepted for Nomad compatibility and has no effect"));
     }
     match dispatch(cli) {
         Ok(code) => ExitCode::from(code),
@@ -192,8 +194,8 @@ pub fn run(args: impl IntoIterator<Item = String>) -> ExitCode {
     }
 }
 
-/// What a command line ends with that makes no sense. Nomad: 127 where its first word is no command, and `plan` says with 1 that
-/// something would change.
+/// Returns the exit code for a usage error. As in Nomad, it is 127 for an unknown top-level
+/// command, and 255 for `plan`, where 1 means that there are changes.
 fn wrong(args: &[String], command: &clap::Command) -> u8 {
     let word = |at: usize| args.get(at).map_or("", String::as_str);
     match (word(1), word(2)) {
@@ -203,7 +205,7 @@ fn wrong(args: &[String], command: &clap::Command) -> u8 {
     }
 }
 
-/// Prints what is wrong with the arguments, or the help that was asked for.
+/// Prints a usage error, or the requested help, and returns the exit code.
 fn refused(error: &clap::Error, wrong: u8) -> ExitCode {
     use clap::error::ErrorKind;
     if error.kind() == ErrorKind::DisplayHelp {
@@ -211,11 +213,11 @@ fn refused(error: &clap::Error, wrong: u8) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     match compat::absent(error) {
-        Some(name) => output::note(format!("Nomad's command `{name}` is not in stead yet")),
+        Some(name) => output::note(format!("Nomad's `{name}` command is not implemented in stead")),
         None => output::note(error.render().to_string().trim_end()),
     }
     if let Some(meant) = compat::meant(error) {
-        output::note(format!("hint: here it is `{meant}`"));
+        output::note(format!("hint: the stead equivalent is `{meant}`"));
     }
     let is_word = matches!(
         error.kind(),
@@ -223,7 +225,7 @@ fn refused(error: &clap::Error, wrong: u8) -> ExitCode {
             | ErrorKind::MissingSubcommand
             | ErrorKind::InvalidSubcommand
     );
-    // Whoever mistyped a flag before the command did not mistype the command.
+    // 127 is reserved for unknown commands. An invalid flag before the command exits with 1.
     ExitCode::from(if wrong == 127 && !is_word { 1 } else { wrong })
 }
 
@@ -249,13 +251,13 @@ fn dispatch(cli: Cli) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| exit::Failure::of("start the runtime", &error))?;
+        .map_err(|error| exit::Failure::of("failed to start the async runtime", &error))?;
     runtime.block_on(perform(command, &connection))
 }
 
 async fn perform(command: Command, connection: &Connection) -> Outcome {
     match command {
-        // Done before the runtime was made.
+        // Handled by `dispatch`, before the runtime starts.
         Command::Agent(_)
         | Command::Config(_)
         | Command::Doctor(_)

@@ -1,4 +1,6 @@
-//! ◇ Following an evaluation, and the deployment it belongs to, until they end.
+//! Monitors an evaluation and its deployment until they finish, printing progress.
+//!
+//! Used by every command that creates an evaluation, unless `-detach` is given.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -23,19 +25,19 @@ fn step(message: &str) {
     output::line(format!("    {}: {message}", now()));
 }
 
-/// Whether what follows from a change is awaited.
+/// Flags of commands that create an evaluation.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct Follow {
-    /// Return at once and print the evaluation's id
+    /// Print the evaluation ID and exit without monitoring it
     #[arg(long)]
     pub(super) detach: bool,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     pub(super) verbose: bool,
 }
 
 impl Follow {
-    /// Follows the evaluation that an answer names, or prints its id.
+    /// Monitors the evaluation named in a write response, or prints its ID if detached.
     pub(super) async fn changed(self, client: &Client, answer: &Value) -> Outcome {
         match text(answer, "EvalID") {
             "" => Ok(0),
@@ -48,13 +50,15 @@ impl Follow {
     }
 }
 
-/// How following ends when everything was placed but its deployment was not successful.
+/// Exit code when all allocations were placed but the deployment did not succeed.
 pub(super) const NOT_DEPLOYED: u8 = 1;
-/// How often a deployment is looked for by which a job goes back, a second each time.
+/// Maximum number of one-second blocking queries spent waiting for a rollback deployment.
 const LOOKS: usize = 5;
 
-/// Follows evaluation `id` and those that follow it, then its deployment. Ends with 0 when everything was
-/// placed and became healthy, 2 when something could not be placed, 1 when the deployment failed.
+/// Monitors evaluation `id`, its follow-up evaluations and then its deployment.
+///
+/// Returns 0 if all allocations were placed and became healthy, 2 if a placement failed, and 1 if
+/// the deployment failed.
 pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outcome {
     let mut id = id.to_owned();
     let mut code = 0;
@@ -63,7 +67,7 @@ pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outc
         if !placed {
             let blocked = text(&eval, "BlockedEval");
             if !blocked.is_empty() && waits_for_an_end(&eval) {
-                step("It waits until that has ended");
+                step("Waiting for the stopping allocation to release its port");
                 blocked.clone_into(&mut id);
                 continue;
             }
@@ -81,7 +85,8 @@ pub(super) async fn evaluation(client: &Client, id: &str, verbose: bool) -> Outc
     }
 }
 
-/// Whether all that could not be placed waits for a port of something that is ending, as after `job stop` and `job run`.
+/// Whether every failed placement is waiting for a port held by a stopping allocation, as when
+/// `job run` follows `job stop`.
 fn waits_for_an_end(eval: &Value) -> bool {
     let groups = eval["FailedTGAllocs"].as_object();
     let waits = |metric: &Value| {
@@ -133,7 +138,7 @@ async fn one_evaluation(
     }
 }
 
-/// Tells how an evaluation ended; whether everything was placed.
+/// Prints the result of a finished evaluation. Returns whether all allocations were placed.
 fn finished(eval: &Value, id: &str, verbose: bool) -> bool {
     let short = |id: &str| format::id(id, verbose);
     let status = text(eval, "Status");
@@ -171,7 +176,7 @@ fn finished(eval: &Value, id: &str, verbose: bool) -> bool {
         short(id)
     ));
     if status == "failed" {
-        output::note(format!("{}: run it again", text(eval, "StatusDescription")));
+        output::note(format!("{}\nhint: run the command again", text(eval, "StatusDescription")));
     }
     status != "failed"
 }
@@ -193,7 +198,7 @@ async fn allocations(
         let (node, group) = (short(text(alloc, "NodeID")), text(alloc, "TaskGroup"));
         match seen.insert(id.to_owned(), status.to_owned()) {
             None => {
-                // One that was there before is only told what changed.
+                // An allocation older than the evaluation was updated in place.
                 let is_new = number(alloc, "CreateIndex") >= number(eval, "CreateIndex");
                 let what = if is_new { "created" } else { "modified" };
                 step(&format!(
@@ -213,7 +218,8 @@ async fn allocations(
     Ok(())
 }
 
-/// Follows deployment `id` until it ends, and the one by which its job goes back when it failed; 0 when it was successful.
+/// Monitors deployment `id` until it finishes, and then its rollback deployment if it has one.
+/// Returns 0 if `id` was successful.
 pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outcome {
     let ended = follow(client, id, verbose).await?;
     if text(&ended, "Status") == "successful" {
@@ -227,7 +233,8 @@ pub(super) async fn deployment(client: &Client, id: &str, verbose: bool) -> Outc
     Ok(NOT_DEPLOYED)
 }
 
-/// The deployment of the same job that came after one: it is made at once or never.
+/// Returns the ID of the job's next deployment after `finished`. A rollback deployment is created
+/// immediately or not at all.
 async fn successor(client: &Client, ended: &Value) -> Result<Option<String>, Failure> {
     let what = "Error reading deployment";
     let path = format!("/v1/job/{}/deployment", escape(text(ended, "JobID")));
@@ -246,15 +253,15 @@ async fn successor(client: &Client, ended: &Value) -> Result<Option<String>, Fai
     Ok(None)
 }
 
-/// How long checks may fail before it is told.
+/// Idle time before health checks are polled, and the timeout of each poll.
 const PATIENT: Duration = Duration::from_secs(5);
 
-/// Whether it runs and is not healthy yet.
+/// Whether the allocation is running but not yet healthy.
 fn is_awaited(alloc: &Value) -> bool {
     text(alloc, "ClientStatus") == "running" && !is_true(&alloc["DeploymentStatus"], "Healthy")
 }
 
-/// Follows deployment `id` until it ends; gives it as it is then.
+/// Monitors deployment `id` until it finishes, and returns its final state.
 async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failure> {
     let what = "Error reading deployment";
     output::line(format!("==> {}: Monitoring deployment \"{}\"", now(), format::id(id, verbose)));
@@ -267,7 +274,7 @@ async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failu
         let (since, allocs_since) = (index.to_string(), allocs_index.to_string());
         let query = [("namespace", "*"), ("index", since.as_str())];
         let allocs_query = [("namespace", "*"), ("index", allocs_since.as_str())];
-        // Who is dropped is asked again, from the same index on.
+        // The blocking query that loses the race is dropped, and reissued with the same index.
         let answer = tokio::select! {
             biased;
             allocs = client.get(&allocs_path, &allocs_query) => {
@@ -278,11 +285,12 @@ async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failu
                 awaited = allocs.iter().filter(|alloc| is_awaited(alloc)).map(|alloc| text(alloc, "ID").to_owned()).collect();
                 continue;
             }
-            // Nothing else tells that checks fail, and people would wait until the deployment's deadline.
+            // Failing checks produce no event, so without polling the user would see nothing until
+            // the deployment's deadline.
             () = tokio::time::sleep(PATIENT), if !awaited.is_empty() => {
                 for id in &awaited {
                     let path = format!("/v1/client/allocation/{}/checks", escape(id));
-                    // Who may not read them, or whose node is away, hears of it otherwise.
+                    // Best effort: the token may lack permission, or the node may be unreachable.
                     let asked = tokio::time::timeout(PATIENT, client.get_json(&path, &[])).await;
                     let checks: Value = asked.ok().and_then(Result::ok).unwrap_or_default();
                     troubles.failing(id, &checks, verbose).iter().for_each(|line| step(line));
@@ -309,7 +317,7 @@ async fn follow(client: &Client, id: &str, verbose: bool) -> Result<Value, Failu
     }
 }
 
-/// Why groups could not be placed, for `job plan`; empty when all could.
+/// Formats the placement failures of each task group for `job plan`. Empty if there are none.
 pub(super) fn placement_failures(failed: &Value, indent: &str, _evals: &Value) -> String {
     let mut lines = String::new();
     for (group, metric) in failed.as_object().into_iter().flatten() {
@@ -323,7 +331,7 @@ pub(super) fn placement_failures(failed: &Value, indent: &str, _evals: &Value) -
     lines
 }
 
-/// Why a placement failed, a line for each reason.
+/// Formats the reasons for a failed placement, one per line.
 pub(super) fn metric(metric: &Value, indent: &str) -> String {
     let mut lines = Vec::new();
     if number(metric, "NodesEvaluated") == 0 {

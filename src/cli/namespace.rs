@@ -1,4 +1,4 @@
-//! ◇ `namespace …`: apply, delete, inspect, list, status.
+//! The `namespace` commands: `apply`, `delete`, `inspect`, `list` and `status`.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -14,51 +14,51 @@ use crate::cli::client::{Client, escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Make a namespace, or change it
+    /// Create or update a namespace
     Apply(ApplyArgs),
-    /// Remove a namespace
+    /// Delete a namespace
     Delete(NameArgs),
-    /// Show a namespace as JSON
+    /// Print a namespace as JSON
     Inspect(InspectArgs),
-    /// Show all namespaces
+    /// List namespaces
     List(ListArgs),
-    /// Show a namespace
+    /// Show the details of a namespace
     Status(NameArgs),
 }
 
-/// Make a namespace, or change it
+/// Create or update a namespace
 #[derive(Debug, clap::Args)]
 pub(super) struct ApplyArgs {
-    /// Its name, or a file that describes it; - for standard input
+    /// Namespace name, or a specification file (`-` for stdin)
     #[arg(value_name = "input")]
     name: String,
-    /// What it is for
+    /// Description of the namespace
     #[arg(long)]
     description: Option<String>,
-    /// The file is JSON, as the API has it
+    /// Parse the specification as API JSON instead of HCL
     #[arg(long)]
     json: bool,
 }
 
-/// A namespace
+/// Selects one namespace
 #[derive(Debug, clap::Args)]
 pub(super) struct NameArgs {
-    /// Its name
+    /// Namespace name
     #[arg(value_name = "namespace")]
     name: String,
 }
 
-/// Show a namespace as JSON
+/// Print a namespace as JSON
 #[derive(Debug, clap::Args)]
 pub(super) struct InspectArgs {
-    /// Its name
+    /// Namespace name
     #[arg(value_name = "namespace")]
     name: String,
     #[command(flatten)]
     form: Form,
 }
 
-/// Show all namespaces
+/// List namespaces
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
@@ -95,7 +95,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     }
 }
 
-/// Names and descriptions, by name.
+/// Formats a table of names and descriptions, sorted by name.
 pub(super) fn described(found: &Value) -> String {
     let mut rows: Vec<Vec<String>> = found
         .as_array()
@@ -126,7 +126,7 @@ async fn apply(client: &Client, args: ApplyArgs) -> Outcome {
     let mut namespace = if is_file {
         spec::read(&args.name, args.json, spec::namespace)?
     } else {
-        // What is not said stays as it is.
+        // Start from the existing namespace, so that fields without a flag keep their values.
         let known = client.newest_json(&format!("/v1/namespace/{}", escape(&args.name))).await;
         match known {
             Err(error) if error.kind() == Kind::NotFound => json!({ "Name": args.name }),
@@ -163,7 +163,7 @@ fn detail(namespace: &Value) -> String {
     }
 }
 
-/// Keys and values, if there are any.
+/// Formats metadata as sorted key-value pairs. Returns `None` if it is empty.
 pub(super) fn metadata(meta: &Value) -> Option<String> {
     let meta = meta.as_object().filter(|meta| !meta.is_empty())?;
     let value = |value: &Value| value.as_str().unwrap_or_default().to_owned();

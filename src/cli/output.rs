@@ -1,43 +1,43 @@
-//! ◇ The only place that prints. Data goes to stdout, all else to stderr.
+//! All terminal output of the CLI. Data goes to stdout, and diagnostics to stderr.
 
 use std::borrow::Cow;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
 use super::exit::Failure;
 
-/// Writes a line of data. A reader that went away ends the output quietly.
+/// Writes a line to stdout. Write errors, such as a closed pipe, are ignored.
 pub(super) fn line(text: impl AsRef<str>) {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}", text.as_ref()).unwrap_or_default();
 }
 
-/// Writes data as it is.
+/// Writes bytes to stdout and flushes.
 pub(super) fn raw(bytes: &[u8]) {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).unwrap_or_default();
 }
 
-/// Writes bytes to stderr as they are (a task's stderr).
+/// Writes bytes to stderr and flushes. Used for a task's stderr.
 pub(super) fn raw_error(bytes: &[u8]) {
     let mut out = std::io::stderr().lock();
     out.write_all(bytes).and_then(|()| out.flush()).unwrap_or_default();
 }
 
-/// Writes a line for people.
+/// Writes a diagnostic line to stderr.
 pub(super) fn note(text: impl AsRef<str>) {
     let mut out = std::io::stderr().lock();
     writeln!(out, "{}", text.as_ref()).unwrap_or_default();
 }
 
-/// Asks whoever sits at the terminal. An error when nobody does.
+/// Prompts for a yes or no confirmation. Fails if stdin is not a terminal.
 pub(super) fn agreed(question: &str) -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::new(question).hint("nobody is there to ask; -yes agrees beforehand"));
+        return Err(Failure::new(question).hint("stdin is not a terminal; pass -yes to confirm"));
     }
     note(question);
     let mut answer = String::new();
     let read = std::io::stdin().lock().read_line(&mut answer);
-    read.map_err(|error| Failure::of("read your answer", &error))?;
+    read.map_err(|error| Failure::of("failed to read the confirmation from stdin", &error))?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
@@ -51,8 +51,8 @@ pub(super) fn is_error_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
-/// Columns with at least two spaces between them; the first row is the header. No trailing spaces but those
-/// of an empty last column, as Nomad's tables have them.
+/// Formats aligned columns separated by at least two spaces. The first row is the header. As in
+/// Nomad, a line has trailing spaces only if its last cell is empty.
 pub(super) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
     let columns = rows.iter().map(|row| row.as_ref().len()).max().unwrap_or(0);
     let width = |column: usize| {
@@ -64,7 +64,7 @@ pub(super) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let render = |row: &R| {
-        // A name with a line break would look like a row of its own.
+        // A line break in a cell could forge a table row.
         let cells = row.as_ref().iter().map(|cell| harmless(cell, " "));
         let cells: Vec<Cow<'_, str>> = cells.collect();
         let last = cells.len().saturating_sub(1);
@@ -81,17 +81,18 @@ pub(super) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
     rows.iter().map(render).collect::<Vec<_>>().join("\n")
 }
 
-/// Keys and values, the `=` in one column.
+/// Formats `key = value` lines with the `=` aligned.
 pub(super) fn pairs(rows: &[(&str, String)]) -> String {
     let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
-    // Further lines of a value stand below it, not below the keys.
+    // Continuation lines are indented to the value column.
     let indent = format!("\n{:width$}   ", "");
     let line =
         |(key, value): &(&str, String)| format!("{key:width$} = {}", harmless(value, &indent));
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// The text without what would steer a terminal, and with `line_break` between its lines: names are chosen by others.
+/// Replaces control characters, and replaces newlines with `line_break`. Names come from other
+/// users and must not inject terminal escape sequences.
 fn harmless<'a>(text: &'a str, line_break: &str) -> Cow<'a, str> {
     if !text.contains(char::is_control) {
         return text.into();
@@ -99,7 +100,7 @@ fn harmless<'a>(text: &'a str, line_break: &str) -> Cow<'a, str> {
     text.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}").replace('\n', line_break).into()
 }
 
-/// A row of a table.
+/// Builds a table row.
 pub(super) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }

@@ -1,23 +1,24 @@
-//! ◆ How an answer is printed that a program reads: as JSON, or as a template makes it.
+//! The `-json` and `-t` flags: machine-readable output. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 
 use super::exit::Failure;
 use super::format;
 
-/// The flags of every command that prints an answer.
+/// Output flags shared by commands that print an API response.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct Form {
-    /// Print the answer as JSON
+    /// Print the API response as JSON
     #[arg(long)]
     json: bool,
-    /// Print what a Go template makes of the answer, such as '{{.ID}}'
+    /// Format the API response with a Go template, such as '{{.ID}}'
     #[arg(short, value_name = "template", conflicts_with = "json")]
     t: Option<String>,
 }
 
 impl Form {
-    /// The answer as a program wants it; none when it is for people.
+    /// Renders `response` as JSON or through the template. Returns `None` if neither flag was
+    /// given.
     pub(super) fn of(&self, answer: &Value) -> Result<Option<String>, Failure> {
         match &self.t {
             Some(template) => templated(Some(template), answer).map(Some),
@@ -25,13 +26,13 @@ impl Form {
         }
     }
 
-    /// Whether it is for a program.
+    /// Whether `-json` or `-t` was given.
     pub(super) fn is_given(&self) -> bool {
         self.json || self.t.is_some()
     }
 }
 
-/// What a Go template makes of an answer. Whoever asks for one must give it.
+/// Renders `response` through a Go template. Fails if `template` is `None`.
 pub(super) fn templated(template: Option<&str>, answer: &Value) -> Result<String, Failure> {
     let template =
         template.ok_or_else(|| Failure::new("A template must be supplied using -template"))?;

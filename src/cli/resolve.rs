@@ -1,4 +1,4 @@
-//! ◇ From a prefix to the one thing that it names, as every command that takes an id does; or to all there are, for a program.
+//! Resolves an ID prefix to a single job, allocation, evaluation, deployment or node.
 
 use serde_json::Value;
 
@@ -9,7 +9,7 @@ use super::output::{self, row, table};
 use super::output_format::Form;
 use crate::cli::client::{Client, escape};
 
-/// Prints all that `path` lists, as a program wants it.
+/// Prints the list at `path` in the `-json` or `-t` format.
 pub(super) async fn all(client: &Client, path: &str, form: &Form) -> Outcome {
     let found: Value =
         client.get_json(path, &[]).await.map_err(failed("Error querying the list"))?;
@@ -17,13 +17,12 @@ pub(super) async fn all(client: &Client, path: &str, form: &Form) -> Outcome {
     Ok(0)
 }
 
-/// The job that `prefix` names: an exact ID first, else the only one that begins so.
-/// Returns its namespace and ID.
+/// Resolves a job: an exact ID match wins, otherwise the prefix must be unique.
 pub(super) async fn job(client: &Client, prefix: &str) -> Result<(String, String), Failure> {
     job_of(client, prefix, "").await
 }
 
-/// As [`job`], among the `periodic` or `parameterized` ones only.
+/// Like [`job`], but restricted to `periodic` or `parameterized` jobs.
 pub(super) async fn job_of(
     client: &Client,
     prefix: &str,
@@ -47,7 +46,7 @@ pub(super) async fn job_of(
     let key = |job: &Value| {
         (text(&job["JobSummary"], "Namespace").to_owned(), text(job, "ID").to_owned())
     };
-    // There may be one in each namespace.
+    // The same ID may exist in several namespaces.
     let is_exact = |job: &Value| text(job, "ID") == prefix;
     if found.iter().any(is_exact) {
         found.retain(is_exact);
@@ -62,7 +61,7 @@ pub(super) async fn job_of(
     }
 }
 
-/// The allocation that `prefix` names.
+/// Resolves an allocation by ID prefix and fetches it.
 pub(super) async fn alloc(client: &Client, prefix: &str) -> Result<Value, Failure> {
     let stub = one(client, "/v1/allocations", "allocation", prefix, |alloc| {
         [
@@ -78,7 +77,7 @@ pub(super) async fn alloc(client: &Client, prefix: &str) -> Result<Value, Failur
     client.get_json(&path, &[]).await.map_err(failed("Error querying allocation"))
 }
 
-/// The evaluation that `prefix` names.
+/// Resolves an evaluation by ID prefix.
 pub(super) async fn eval(client: &Client, prefix: &str) -> Result<Value, Failure> {
     one(client, "/v1/evaluations", "evaluation", prefix, |eval| {
         [text(eval, "ID"), text(eval, "JobID"), text(eval, "TriggeredBy"), text(eval, "Status")]
@@ -87,7 +86,7 @@ pub(super) async fn eval(client: &Client, prefix: &str) -> Result<Value, Failure
     .await
 }
 
-/// The deployment that `prefix` names.
+/// Resolves a deployment by ID prefix.
 pub(super) async fn deployment(client: &Client, prefix: &str) -> Result<Value, Failure> {
     one(client, "/v1/deployments", "deployment", prefix, |deployment| {
         [text(deployment, "ID"), text(deployment, "JobID"), text(deployment, "Status"), ""]
@@ -96,7 +95,7 @@ pub(super) async fn deployment(client: &Client, prefix: &str) -> Result<Value, F
     .await
 }
 
-/// The node that `prefix` names.
+/// Resolves a node by ID prefix and fetches it.
 pub(super) async fn node(client: &Client, prefix: &str) -> Result<Value, Failure> {
     let stub = one(client, "/v1/nodes", "node", prefix, |node| {
         [text(node, "ID"), text(node, "Name"), text(node, "Datacenter"), text(node, "Status")]
@@ -107,7 +106,7 @@ pub(super) async fn node(client: &Client, prefix: &str) -> Result<Value, Failure
     client.get_json(&path, &[]).await.map_err(failed("Error querying node"))
 }
 
-/// As many characters of an ID are shown. Who gives that many means an ID.
+/// Length of a displayed short ID. A prefix at least this long is never taken for a job name.
 const SHOWN: usize = 8;
 
 async fn one(
@@ -124,7 +123,8 @@ async fn one(
     if !prefix.chars().all(|c| c.is_ascii_hexdigit() || c == '-') {
         return Err(no_id(client, noun, prefix).await);
     }
-    // Nomad: ids are bytes, so a prefix of an odd length loses its last character; it is compared below.
+    // Nomad matches prefixes as bytes, so the query needs an even number of hex digits. The last
+    // digit is compared below.
     let digits = prefix.chars().filter(|c| *c != '-').count();
     let even = &prefix[..prefix.len() - digits % 2];
     let what = format!("Error querying {noun}");
@@ -135,7 +135,7 @@ async fn one(
     let found: Vec<Value> = client.get_json(path, &query).await.map_err(failed(&what))?;
     let mut found: Vec<Value> =
         found.into_iter().filter(|v| text(v, "ID").starts_with(prefix)).collect();
-    // A job's name may begin the ID of what is another job's.
+    // A short job name such as `db` may also be the ID prefix of another job's object.
     if prefix.len() < SHOWN && found.iter().any(|value| text(value, "JobID") != prefix) {
         let failure = no_id(client, noun, prefix).await;
         if failure.hint.is_some() {
@@ -156,7 +156,7 @@ async fn one(
     }
 }
 
-/// Nomad: the words differ from noun to noun.
+/// Returns Nomad's not-found error, whose wording differs by object type.
 fn none(noun: &str, prefix: &str) -> Failure {
     Failure::new(match noun {
         "node" => format!("No node(s) with prefix \"{prefix}\" found"),
@@ -167,7 +167,7 @@ fn none(noun: &str, prefix: &str) -> Failure {
     })
 }
 
-/// For a word that cannot begin an id; most often it is a job's.
+/// Returns the not-found error, with a hint if `word` names a job.
 async fn no_id(client: &Client, noun: &str, word: &str) -> Failure {
     let failure = none(noun, word);
     let list = match noun {
@@ -177,7 +177,7 @@ async fn no_id(client: &Client, noun: &str, word: &str) -> Failure {
     };
     match job(client, word).await {
         Ok((_, id)) if id == word || !word.chars().all(|c| c.is_ascii_hexdigit()) => {
-            failure.hint(format!("`{id}` is a job; its {noun}s are listed by `stead {list} {id}`"))
+            failure.hint(format!("`{id}` is a job; list its {noun}s with `stead {list} {id}`"))
         }
         Ok(_) | Err(_) => failure,
     }

@@ -1,4 +1,4 @@
-//! ◇ `service …`: list, info, delete.
+//! The `service` commands: `list`, `info` and `delete`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,55 +13,57 @@ use super::output::{self, pairs, row, table};
 use super::output_format::Form;
 use crate::cli::client::escape;
 
-/// How long a node may take to say how its checks are.
+/// Timeout for fetching check results from a node.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show the names of all services
+    /// List registered services
     List(ListArgs),
-    /// Show the instances of a service
+    /// List the instances of a service
     Info(InfoArgs),
-    /// Take an instance out of the catalogue
+    /// Deregister a service instance
     Delete(DeleteArgs),
 }
 
-/// Show the names of all services
+/// List registered services
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     #[command(flatten)]
     form: Form,
 }
 
-/// Show the instances of a service
+/// List the instances of a service
 #[derive(Debug, clap::Args)]
 pub(super) struct InfoArgs {
-    /// Its name
+    /// Service name
     #[arg(value_name = "service_name")]
     name: String,
-    /// Only those that match an expression
+    /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
-    /// At most so many
+    /// Maximum number of results per page [default: no limit]
     #[arg(long)]
     per_page: Option<String>,
-    /// Begin where an earlier page ended
+    /// Pagination token printed by the previous page
     #[arg(long)]
     page_token: Option<String>,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
 
-/// Take an instance out of the catalogue, until its task starts again
+/// Deregister a service instance
+///
+/// The instance is registered again when its task restarts.
 #[derive(Debug, clap::Args)]
 pub(super) struct DeleteArgs {
-    /// The service's name
+    /// Service name
     #[arg(value_name = "service_name")]
     name: String,
-    /// The instance, as `service info -verbose` shows it
+    /// Instance ID, as shown by `service info -verbose`
     #[arg(value_name = "service_id")]
     id: String,
 }
@@ -153,21 +155,21 @@ async fn info(args: InfoArgs, connection: &Connection) -> Outcome {
     for alloc in unwell(&args.name, &found, connection).await {
         let alloc = format::id(&alloc, args.verbose);
         output::note(format!(
-            "the instance of {alloc} does not pass its checks: stead alloc checks {alloc}"
+            "warning: the instance in allocation {alloc} is failing its health checks\nhint: run `stead alloc checks {alloc}`"
         ));
     }
     if !answer.next_token.is_empty() {
-        output::note(format!("more follows: -page-token {}", answer.next_token));
+        output::note(format!("More results are available: repeat the command with -page-token {}", answer.next_token));
     }
     Ok(0)
 }
 
-/// The allocations of the service's instances that do not pass its checks.
+/// Returns the IDs of the allocations in which a check of `service` is not passing.
 async fn unwell(service: &str, found: &[Value], connection: &Connection) -> BTreeSet<String> {
     let allocs: BTreeSet<&str> = found.iter().map(|one| text(one, "AllocID")).collect();
     let is_unwell = async |alloc: &str| {
         let path = format!("/v1/client/allocation/{alloc}/checks");
-        // Of a node that cannot be asked nothing is said.
+        // Unreachable nodes are skipped.
         let client = connection.client();
         let asked = tokio::time::timeout(PATIENCE, client.get_json::<Value>(&path, &[]));
         let checks = asked.await.ok()?.ok()?;

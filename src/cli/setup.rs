@@ -1,4 +1,4 @@
-//! ◇ `setup`: makes stead a service of this machine, or removes it.
+//! The `setup` command: prints the plan from `setup::plan`, confirms it and executes it.
 
 use std::io::IsTerminal as _;
 
@@ -8,34 +8,36 @@ use crate::agent;
 use crate::setup::install;
 use crate::setup::plan::{self, Goal, Join};
 
-/// Make stead a service of this machine: started with it, restarted when it fails
+/// Install, upgrade or remove stead as a systemd service
 ///
-/// Run again with a newer binary it upgrades; what runs does not notice.
+/// Copies this binary to /usr/local/bin, writes /etc/stead/stead.hcl if it is missing, and enables
+/// a service that starts at boot and restarts on failure. To upgrade, run the command again with
+/// the new binary; running tasks are not interrupted.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(super) struct Args {
-    /// Join the cluster of this server
+    /// Address of a server whose cluster to join, as host or host:port
     #[arg(long, value_name = "ADDR", requires = "token", conflicts_with = "remove")]
     join: Option<String>,
-    /// What `stead operator join-token` made there
+    /// Join token from `stead operator join-token`
     #[arg(long, env = "STEAD_JOIN_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// With -join: become a server; with -client both. Without either it becomes a client
+    /// With -join, enable the server role; add -client for both roles
     #[arg(long, requires = "join")]
     server: bool,
-    /// With -join: run jobs
+    /// With -join, enable the client role [default: on, unless -server is given]
     #[arg(long, requires = "join")]
     client: bool,
-    /// Only show what would be done
+    /// Print the steps without executing them
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
-    /// End the tasks of this machine and remove stead; jobs and configuration stay for another time
+    /// Stop this host's tasks and uninstall stead, keeping configuration and data
     #[arg(long)]
     remove: bool,
-    /// With -remove: delete the configuration and all data too
+    /// With -remove, also delete the configuration and all data
     #[arg(long, requires = "remove")]
     purge: bool,
 }
@@ -52,11 +54,12 @@ impl Args {
         };
         if server.trim().is_empty() || server.contains("://") {
             anyhow::bail!(
-                "-join {server}: it wants the address of a server, such as 10.0.0.1 or 10.0.0.1:4647"
+                "invalid -join address `{server}`: expected a host or host:port, such as \
+                 10.0.0.1 or 10.0.0.1:4647"
             );
         }
         if !agent::is_join_token(token) {
-            anyhow::bail!("-token: this is no token of `stead operator join-token`");
+            anyhow::bail!("invalid -token: expected a token from `stead operator join-token`");
         }
         let own_address = self.server.then(|| install::address_towards(server)).transpose()?;
         Ok(Goal::Installed(Some(Join {
@@ -74,7 +77,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     let found = install::look(&goal).map_err(failed)?;
     let steps = plan::steps(&found, &goal).map_err(Failure::new)?;
     if steps.is_empty() {
-        line(if args.remove { "stead is not installed" } else { "stead is installed and runs" });
+        line(if args.remove { "stead is not installed" } else { "stead is already installed and running" });
         return Ok(0);
     }
     for step in &steps {
@@ -84,22 +87,23 @@ pub(super) fn run(args: &Args) -> Outcome {
         return Ok(0);
     }
     if !nix::unistd::geteuid().is_root() {
-        return Err(Failure::new("only root may do this").hint("sudo stead setup"));
+        return Err(Failure::new("setup must be run as root").hint("run `sudo stead setup`"));
     }
     let asks = std::io::stdin().is_terminal();
     if args.remove && !args.yes && !asks {
-        return Err(Failure::new("nobody can be asked whether to do this").hint("-yes says so"));
+        return Err(Failure::new("cannot confirm the removal: stdin is not a terminal").hint("pass -yes to confirm"));
     }
-    if !args.yes && asks && !agreed("Do this? [y/N]")? {
-        return Err(Failure::new("nothing was done"));
+    if !args.yes && asks && !agreed("Proceed? [y/N]")? {
+        return Err(Failure::new("setup cancelled; nothing was changed"));
     }
     for step in &steps {
         install::carry_out(step).map_err(failed)?;
     }
     line(if args.remove {
-        "stead is removed"
+        "stead has been removed"
     } else {
-        "stead runs. `stead doctor` looks for what may be in its way, `stead job init` writes a job to begin with"
+        "stead is running. Check the host with `stead doctor`, and create an example job with \
+         `stead job init`."
     });
     Ok(0)
 }

@@ -1,4 +1,4 @@
-//! ◇ Files that describe a namespace, a node pool or a variable: HCL, or JSON as the API has it.
+//! Reads specification files for namespaces, node pools and variables, in HCL or API JSON.
 
 use std::io::Read as _;
 
@@ -7,7 +7,8 @@ use stead_jobspec::{LocalHost, Source};
 
 use super::exit::Failure;
 
-/// Reads a file, `-` for standard input. `shape` makes the API's JSON of what its HCL says.
+/// Reads the file at `path` (`-` for stdin) as API JSON. For HCL, `convert` maps the parsed
+/// document to API JSON.
 pub(super) fn read(
     path: &str,
     is_json: bool,
@@ -25,7 +26,7 @@ pub(super) fn read(
     shape(&said).map_err(|text| Failure::new(format!("{what}: {text}")))
 }
 
-/// The text of a file, `-` for standard input.
+/// Reads the file at `path` (`-` for stdin) as UTF-8.
 pub(super) fn text(path: &str) -> Result<String, Failure> {
     let text = String::from_utf8(bytes(path)?);
     text.map_err(|error| Failure::of(&format!("Error reading {path}"), &error))
@@ -41,7 +42,7 @@ fn bytes(path: &str) -> Result<Vec<u8>, Failure> {
     read.map(|()| bytes).map_err(|error| Failure::of(&format!("Error reading {path}"), &error))
 }
 
-/// A namespace: its attributes stand at the top of the file.
+/// Converts a namespace specification, whose attributes are at the top level.
 pub(super) fn namespace(said: &Value) -> Result<Value, String> {
     let lists = [
         ("enabled_task_drivers", "EnabledTaskDrivers"),
@@ -65,18 +66,19 @@ pub(super) fn namespace(said: &Value) -> Result<Value, String> {
     Ok(namespace)
 }
 
-/// A node pool: `node_pool "name" { … }`.
+/// Converts a node pool specification: `node_pool "name" { … }`.
 pub(super) fn node_pool(said: &Value) -> Result<Value, String> {
     let block = said["node_pool"][0].as_object().and_then(|pools| pools.iter().next());
     let Some((name, body)) = block else {
-        return Err("there is no block `node_pool \"name\"` in it".to_owned());
+        return Err("missing `node_pool \"name\"` block".to_owned());
     };
     let mut pool = renamed(&body[0], &[("description", "Description"), ("meta", "Meta")])?;
     pool["Name"] = json!(name);
     Ok(pool)
 }
 
-/// A variable: its attributes stand at the top of the file, `items` is a block or a map.
+/// Converts a variable specification, whose attributes are at the top level. `items` may be a block
+/// or a map.
 pub(super) fn variable(said: &Value) -> Result<Value, String> {
     let mut variable = renamed(
         said,
@@ -96,19 +98,19 @@ pub(super) fn variable(said: &Value) -> Result<Value, String> {
             Value::String(_) => {}
             Value::Number(_) | Value::Bool(_) => *value = value.to_string().into(),
             Value::Null | Value::Array(_) | Value::Object(_) => {
-                return Err(format!("the item `{name}` is no text"));
+                return Err(format!("invalid item `{name}`: expected a string, number or boolean"));
             }
         }
     }
     Ok(variable)
 }
 
-/// With the API's names; a block, which is a list here, is its first.
+/// Maps HCL keys to API field names. Blocks are parsed as lists, so the first element is taken.
 fn renamed(said: &Value, names: &[(&str, &str)]) -> Result<Value, String> {
     let mut out = Map::new();
     for (key, value) in said.as_object().into_iter().flatten() {
         let Some((_, name)) = names.iter().find(|(known, _)| known == key) else {
-            return Err(format!("`{key}` is not known here"));
+            return Err(format!("unknown attribute or block `{key}`"));
         };
         let value = match value {
             Value::Array(list) if list.first().is_some_and(Value::is_object) => list[0].clone(),
@@ -129,6 +131,6 @@ mod tests {
         assert_eq!(namespace(&said), Ok(json!({ "Name": "team", "Meta": { "owner": "me" } })));
         let said = json!({ "node_pool": [{ "gpu": [{ "description": "fast" }] }] });
         assert_eq!(node_pool(&said), Ok(json!({ "Description": "fast", "Name": "gpu" })));
-        assert_eq!(namespace(&json!({ "x": 1 })), Err("`x` is not known here".to_owned()));
+        assert_eq!(namespace(&json!({ "x": 1 })), Err("unknown attribute or block `x`".to_owned()));
     }
 }

@@ -1,4 +1,5 @@
-//! ◇ `status`: show jobs, or whatever an id or a prefix names.
+//! The top-level `status` command, which searches for an ID and delegates to the matching `status`
+//! subcommand.
 
 use bytes::Bytes;
 use http::Method;
@@ -9,13 +10,15 @@ use super::exit::{Failure, Outcome};
 use super::output_format::Form;
 use super::{alloc, eval, job, node};
 
-/// Show jobs, or whatever an id or a prefix names: a job, allocation, evaluation, deployment or node
+/// List jobs, or show any object by ID or ID prefix
+///
+/// The ID may belong to a job, allocation, evaluation, deployment or node.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// An id or the beginning of one
+    /// ID or ID prefix; omit it to list jobs
     #[arg(value_name = "identifier")]
     id: Option<String>,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -71,8 +74,7 @@ pub(super) async fn run(args: Args, connection: &Connection) -> Outcome {
             Ok(0)
         }
         several => Err(Failure::new(format!(
-            "Multiple matches found for id \"{id}\": {}. Give more of the id, or name the command: \
-             `stead alloc status {id}`",
+            "Multiple matches found for id \"{id}\": {}\nhint: use a longer prefix, or a specific command such as `stead alloc status {id}`",
             several.join(", ")
         ))),
     }

@@ -1,4 +1,4 @@
-//! ◇ `system …`: gc.
+//! The `system` commands: `gc` and `reconcile summaries`.
 
 use http::Method;
 
@@ -7,16 +7,16 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Forget what has ended: jobs, evaluations, allocations, nodes
+    /// Garbage-collect finished jobs, evaluations and allocations, and down nodes
     Gc,
-    /// Repair derived data
+    /// Recompute derived state
     #[command(subcommand)]
     Reconcile(Reconcile),
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Reconcile {
-    /// Count allocations by state again
+    /// Recompute the allocation counts of all job summaries
     Summaries,
 }
 

@@ -1,6 +1,7 @@
-//! ◇ `tls ca` and `tls cert`: an authority of one's own, and certificates of it, as files in this directory.
+//! The `tls ca create` and `tls cert create` commands, which write PEM files to the current
+//! directory.
 //!
-//! Names of files and certificates are Nomad's, so that either's work with either.
+//! File names and certificate names match Nomad's, so the files are interchangeable.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -14,77 +15,76 @@ use stead_sys::fs::write_atomic;
 use super::exit::{Failure, Outcome};
 use super::{output, tls_info as info};
 
-/// The group's commands.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Work with a certificate authority
+    /// Create or inspect a certificate authority (CA)
     #[command(subcommand)]
     Ca(Ca),
-    /// Work with certificates
+    /// Create or inspect a certificate
     #[command(subcommand)]
     Cert(Cert),
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Ca {
-    /// Make an authority: DOMAIN-agent-ca.pem and its key
+    /// Create a CA: writes DOMAIN-agent-ca.pem and DOMAIN-agent-ca-key.pem
     Create(CaArgs),
-    /// Show what an authority's certificate says
+    /// Show the details of a CA certificate
     Info(info::Args),
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Cert {
-    /// Make a certificate, signed by the authority in this directory
+    /// Create a certificate signed by the CA in the current directory
     Create(CertArgs),
-    /// Show what a certificate says
+    /// Show the details of a certificate
     Info(info::Args),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct CaArgs {
-    /// How long it is good for
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 1825)]
     days: u32,
-    /// The domain of the agents' names
+    /// Domain of the agents' certificate names
     #[arg(long, default_value = "nomad")]
     domain: String,
 }
 
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 #[command(group = clap::ArgGroup::new("role").required(true))]
 pub(super) struct CertArgs {
-    /// For a server
+    /// Create a certificate for a server
     #[arg(long, group = "role")]
     server: bool,
-    /// For a client
+    /// Create a certificate for a client node
     #[arg(long, group = "role")]
     client: bool,
-    /// For people at the command line
+    /// Create a certificate for CLI users
     #[arg(long, group = "role")]
     cli: bool,
-    /// The authority's certificate [default: DOMAIN-agent-ca.pem]
+    /// CA certificate [default: DOMAIN-agent-ca.pem]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// The authority's key [default: DOMAIN-agent-ca-key.pem]
+    /// CA private key [default: DOMAIN-agent-ca-key.pem]
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// How long it is good for
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 365)]
     days: u32,
-    /// The domain of the agents' names
+    /// Domain of the agents' certificate names
     #[arg(long, default_value = "nomad")]
     domain: String,
-    /// Another name that it is good for; may be given several times
+    /// Additional DNS name for the certificate; repeatable
     #[arg(long, value_name = "NAME")]
     additional_dnsname: Vec<String>,
-    /// An address that it is good for; may be given several times
+    /// Additional IP address for the certificate; repeatable
     #[arg(long, value_name = "IP")]
     additional_ipaddress: Vec<IpAddr>,
 }
 
-/// Runs a command. `region` is that of the certificate's names.
+/// Runs a `tls` command. `region` becomes part of the certificate's name, and defaults to `global`.
 pub(super) fn run(command: Command, region: Option<String>) -> Outcome {
     match command {
         Command::Ca(Ca::Create(args)) => ca(&args),
@@ -108,20 +108,20 @@ fn lasting(days: u32) -> Result<CertificateParams, Failure> {
         rcgen::date_time_ymd(date.year().into(), month, day)
     };
     let end = today.checked_add(jiff::Span::new().try_days(days).map_err(|error| failed(&error))?);
-    // From the day before: clocks differ.
+    // Backdate by one day to tolerate clock skew.
     params.not_before = date(today.yesterday().map_err(|error| failed(&error))?);
     params.not_after = date(end.map_err(|error| failed(&error))?);
     Ok(params)
 }
 
-/// Never over a file that is there: an authority's key cannot be had again.
+/// Writes a new file. Never overwrites, because a lost CA key cannot be recovered.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     if path.exists() {
-        return Err(Failure::new(format!("{} is there already", path.display()))
-            .hint("move it away, or work in another directory"));
+        return Err(Failure::new(format!("{} already exists", path.display()))
+            .hint("move the file, or run the command in another directory"));
     }
     let written = write_atomic(path, text.as_bytes(), mode);
-    written.map_err(|error| Failure::new(format!("write {}: {error}", path.display())))?;
+    written.map_err(|error| Failure::new(format!("failed to write {}: {error}", path.display())))?;
     output::line(format!("==> saved {}", path.display()));
     Ok(())
 }
@@ -151,8 +151,8 @@ fn cert(args: &CertArgs, region: &str) -> Outcome {
         let path = given.clone();
         let path = path.unwrap_or_else(|| format!("{}-agent-ca{end}.pem", args.domain).into());
         std::fs::read_to_string(&path).map_err(|error| {
-            Failure::new(format!("read the authority, {}: {error}", path.display()))
-                .hint("`stead tls ca create` makes one")
+            Failure::new(format!("failed to read CA file {}: {error}", path.display()))
+                .hint("create a CA with `stead tls ca create`")
         })
     };
     let (ca, ca_key) = (authority(&args.ca, "")?, authority(&args.key, "-key")?);

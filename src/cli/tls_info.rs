@@ -1,4 +1,4 @@
-//! ◇ `tls ca info` and `tls cert info`: what a certificate says, in Nomad's words.
+//! The `tls ca info` and `tls cert info` commands. The output matches Nomad's.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -12,12 +12,12 @@ use super::output;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The certificate, as PEM
+    /// Certificate file in PEM format
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
-/// Shows an authority's certificate.
+/// Prints a CA certificate with its name constraints.
 pub(super) fn authority(args: &Args) -> Outcome {
     show(args, |certificate| {
         let limits = certificate.name_constraints().ok().flatten();
@@ -27,7 +27,7 @@ pub(super) fn authority(args: &Args) -> Outcome {
     })
 }
 
-/// Shows any certificate.
+/// Prints a certificate with its subject alternative names.
 pub(super) fn certificate(args: &Args) -> Outcome {
     show(args, |certificate| {
         let names = certificate.subject_alternative_name().ok().flatten();
@@ -47,7 +47,7 @@ fn show(
     let text = std::fs::read(file).map_err(|error| failed(&error))?;
     let (_, pem) = parse_x509_pem(&text).map_err(|error| failed(&error))?;
     if pem.label != "CERTIFICATE" {
-        return Err(failed(&format!("it holds a {}, not a certificate", pem.label)));
+        return Err(failed(&format!("expected a CERTIFICATE PEM block, found {}", pem.label)));
     }
     let certificate = pem.parse_x509().map_err(|error| failed(&error))?;
     let issuer = certificate.issuer().iter_common_name().find_map(|name| name.as_str().ok());
@@ -65,7 +65,7 @@ fn show(
     Ok(0)
 }
 
-/// What a certificate is good for.
+/// DNS names and IP addresses from a certificate extension.
 #[derive(Default)]
 struct Names {
     dns: Vec<String>,

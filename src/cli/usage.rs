@@ -1,10 +1,12 @@
-//! ◆ How a command is called, in Nomad's order and spelling: the first line of its help.
+//! Generates the `Usage:` line of each command's help, in Nomad's format.
+//! Pure: no I/O, clock or randomness.
 
 use clap::Command;
 
 const TEMPLATE: &str = "{usage-heading} {usage}\n\n{about-with-newline}\n{all-args}{after-help}";
 
-/// Gives `command`, which is called below `path`, and all below it such a line.
+/// Sets the usage line and help template of `command` and its subcommands. `path` is the parent's
+/// command path with a trailing space.
 pub(super) fn nomads(command: Command, path: &str) -> Command {
     let path = format!("{path}{}", command.get_name());
     let names: Vec<String> =

@@ -1,4 +1,5 @@
-//! ◆ What the node's owner decided about it. The agent fills it from files and flags.
+//! Client configuration. The agent builds it from configuration files and flags.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,141 +12,144 @@ use stead_sys::http_client::Way;
 use crate::artifact;
 use crate::discovery::dns::Domain;
 
-/// Everything a client needs to know before it starts.
+/// Configuration of a client.
 #[derive(Debug, Clone)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent switches, as in Nomad's client block"
 )]
 pub struct ClientConfig {
-    /// The node's name.
+    /// Node name.
     pub name: String,
-    /// Its region.
+    /// Region of the node.
     pub region: String,
-    /// Its data centre.
+    /// Datacenter of the node.
     pub datacenter: String,
-    /// A class people gave it.
+    /// Node class, an operator-defined label.
     pub node_class: String,
-    /// Its pool.
+    /// Node pool.
     pub node_pool: String,
     /// Free-form metadata.
     pub meta: BTreeMap<String, String>,
-    /// The node's own files.
+    /// Directory for the client's own state.
     pub state_dir: PathBuf,
-    /// Directories of allocations.
+    /// Parent of the allocation directories.
     pub alloc_dir: PathBuf,
-    /// Where the HTTP API of this agent is, as others reach it.
+    /// Advertised address of this agent's HTTP API.
     pub http_addr: String,
-    /// The interface whose addresses are published; empty for the one of the default route.
+    /// Interface whose addresses are advertised. Empty selects the interface of the default route.
     pub network_interface: String,
-    /// Measured values that the owner knows better.
+    /// Overrides for fingerprinted resources.
     pub overrides: Overrides,
-    /// What is kept from tasks.
+    /// Resources withheld from tasks.
     pub reserved: Reserved,
-    /// Dynamic ports are chosen from here …
+    /// Lowest dynamic port.
     pub min_dynamic_port: u16,
-    /// … to here.
+    /// Highest dynamic port.
     pub max_dynamic_port: u16,
-    /// No task may take longer than this to stop.
+    /// Upper limit on a task's `kill_timeout`.
     pub max_kill_timeout: Nanos,
-    /// The cgroup above all tasks.
+    /// Parent cgroup of all tasks.
     pub cgroup_parent: String,
-    /// Ended allocations that are kept for their logs.
+    /// Maximum number of terminal allocations retained for their logs.
     pub gc_max_allocs: usize,
-    /// They go sooner when more than so many percent of the disk are in use. Nomad: 80, which many machines always have.
+    /// Disk usage, in percent, above which terminal allocations are removed early. The default is
+    /// 95, because many hosts are always above Nomad's 80.
     pub gc_disk_usage: i64,
-    /// Whether people may run commands in its tasks.
+    /// Whether `alloc exec` is allowed.
     pub allows_exec: bool,
-    /// At most so many allocations; 0 for no limit.
+    /// Maximum number of allocations. 0 means unlimited.
     pub node_max_allocs: i64,
-    /// Whether the built-in catalogue of services is offered.
+    /// Whether native service discovery is enabled.
     pub service_discovery: bool,
-    /// Whether services are found before their checks pass, and when they fail. Nomad: always.
+    /// Whether services are discoverable while their checks are pending or failing, as they always
+    /// are in Nomad.
     pub lists_unhealthy: bool,
-    /// Named host networks: name to interface or range of addresses.
+    /// Named host networks.
     pub host_networks: BTreeMap<String, HostNetwork>,
-    /// Functions that templates may not call. `*` stands for any letters.
+    /// Template functions that are disabled. Names may contain `*` wildcards.
     pub denied_functions: Vec<String>,
     /// Directories that jobs may mount by name.
     pub host_volumes: BTreeMap<String, HostVolume>,
-    /// The bridge and its subnets; none when the agent may make no networks. Without an IPv6 subnet it gets one of the
-    /// node's own.
+    /// Bridge and subnet settings, or `None` if the agent cannot create networks. The IPv6 subnet
+    /// defaults to one derived from the node ID.
     pub network: Option<NetworkConfig>,
-    /// How services are found by name; none when they are not.
+    /// Service DNS settings, or `None` if it is disabled.
     pub dns: Option<DnsConfig>,
-    /// The agent's own environment.
+    /// Environment of the agent process.
     pub host_env: BTreeMap<String, String>,
-    /// What it says is its version of Nomad.
+    /// Nomad version that the node reports.
     pub version: String,
-    /// What artifacts may be and take.
+    /// Limits for artifact downloads.
     pub artifacts: artifact::Limits,
-    /// How the web is reached.
+    /// Proxy and CA settings for outbound HTTP.
     pub web: Way,
-    /// How long an image is kept after its last task; none when images are removed by hand only. Nomad: three minutes.
+    /// Time an image is retained after its last task stops. `None` disables image garbage
+    /// collection. The default is three minutes, as in Nomad.
     pub image_delay: Option<Duration>,
-    /// How long a clean stop may take.
+    /// Timeout for a graceful shutdown.
     pub grace: Duration,
 }
 
-/// How services are found by name.
+/// Settings of the service DNS server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsConfig {
-    /// What their names end in.
+    /// Domain suffix of service names.
     pub domain: Domain,
-    /// The port on loopback where questions are answered; 0 for any.
+    /// Loopback port to listen on. 0 picks a free port.
     pub port: u16,
 }
 
-/// Measured values that the owner knows better; 0 is measured.
+/// Overrides for fingerprinted resources. 0 keeps the detected value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Overrides {
-    /// MHz of all cores.
+    /// Total MHz of all cores.
     pub cpu_total_compute: i64,
-    /// MiB.
+    /// Total memory, in MiB.
     pub memory_total_mb: i64,
-    /// MiB.
+    /// Total disk space, in MiB.
     pub disk_total_mb: i64,
-    /// MiB.
+    /// Free disk space, in MiB.
     pub disk_free_mb: i64,
 }
 
-/// What is kept from tasks.
+/// Resources withheld from tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reserved {
-    /// MHz.
+    /// CPU, in MHz.
     pub cpu: i64,
-    /// Cores.
+    /// Core IDs.
     pub cores: Vec<u16>,
-    /// MiB.
+    /// Memory, in MiB.
     pub memory: i64,
-    /// MiB.
+    /// Disk space, in MiB.
     pub disk: i64,
-    /// `22,80,8500-8600`.
+    /// Ports and port ranges, such as `22,80,8500-8600`.
     pub ports: String,
 }
 
 /// A named host network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostNetwork {
-    /// Addresses in here belong to it.
+    /// Selects the addresses in this range.
     pub cidr: String,
-    /// Addresses of this interface belong to it.
+    /// Selects the addresses of this interface.
     pub interface: String,
-    /// Ports that are not given to tasks.
+    /// Ports that are never assigned to tasks.
     pub reserved_ports: String,
 }
 
 /// A directory that jobs may mount by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostVolume {
-    /// Where it is.
+    /// Path on the host.
     pub path: PathBuf,
-    /// Whether it is not written.
+    /// Whether all mounts are read-only.
     pub read_only: bool,
 }
 
 impl ClientConfig {
-    /// Nomad's defaults, below these directories.
+    /// Returns the default configuration with the given directories.
     pub fn new(state_dir: PathBuf, alloc_dir: PathBuf) -> Self {
         Self {
             name: "localhost".to_owned(),

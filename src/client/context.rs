@@ -1,4 +1,4 @@
-//! ◇ What every runner of the node shares.
+//! Dependencies and clock helpers shared by all allocation and task runners.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,82 +25,83 @@ use super::workload::socket::TaskSocket;
 use crate::artifact::Artifacts;
 use crate::checks::Trust;
 
-/// For how long something that happened to the node is the same when it happens again.
+/// Identical node events within this window are dropped.
 const SAME: Nanos = Nanos::from_secs(600);
 
-/// Where things are, and what the node's owner decided.
+/// The part of the client configuration that runners need.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Directories of allocations.
+    /// Parent of the allocation directories.
     pub alloc_dir: PathBuf,
-    /// The node's own files: identity, journal, task records.
+    /// Directory for the node identity, the journal and task state.
     pub state_dir: PathBuf,
     /// The node's region.
     pub region: String,
-    /// No task may take longer than this to stop.
+    /// Upper limit on a task's `kill_timeout`.
     pub max_kill_timeout: Nanos,
-    /// The cgroup above all tasks.
+    /// Parent cgroup of all tasks.
     pub cgroup_parent: String,
-    /// The agent's own environment, for tasks that share the host's root.
+    /// Environment of the agent, inherited by tasks that share the host's root filesystem.
     pub host_env: BTreeMap<String, String>,
-    /// Whether services are found whatever their checks say.
+    /// Whether services are discoverable regardless of their checks.
     pub lists_unhealthy: bool,
-    /// Functions that templates may not call.
+    /// Template functions that are disabled.
     pub denied_functions: Vec<String>,
 }
 
-/// What every runner of the node shares.
+/// Dependencies shared by all runners of the node.
 #[derive(Debug)]
 pub struct Site {
-    /// Directories and decisions.
+    /// Paths and configuration.
     pub settings: Settings,
-    /// Starts, finds and stops tasks.
+    /// Task drivers.
     pub drivers: Drivers,
-    /// Images; none on a node that runs no containers.
+    /// Image store, or `None` if the node runs no containers.
     pub images: Option<Store>,
-    /// Fetches what tasks find when they start.
+    /// Artifact downloader.
     pub artifacts: Artifacts,
-    /// Bridge and ports.
+    /// Bridge and published ports.
     pub networks: Networks,
-    /// Answers the tasks' questions about names; none on a node without DNS of its own.
+    /// Service DNS server, or `None` if it is disabled.
     pub(crate) resolver: Option<Resolver>,
-    /// Whose certificates checks believe.
+    /// CA certificates for health checks.
     pub trust: Trust,
-    /// Whom the files of this node's tasks name.
+    /// Allocations referenced by the rendered templates on this node.
     pub mentions: Mentions,
-    /// What survives the agent.
+    /// State that survives agent restarts.
     pub journal: Journal,
-    /// The servers.
+    /// Connection to the servers.
     pub upstream: Arc<dyn Upstream>,
-    /// The node as it was last registered.
+    /// Current description of the node.
     pub node: watch::Receiver<Arc<Node>>,
-    /// Takes changes of it.
+    /// Updates `node`, which triggers a new registration.
     pub(crate) node_out: watch::Sender<Arc<Node>>,
-    /// When they last answered.
+    /// Time of the last successful heartbeat.
     pub contact: Arc<Contact>,
-    /// Whether there are other nodes, as the servers said last.
+    /// Whether the cluster has other nodes, as of the last heartbeat.
     pub has_neighbours: AtomicBool,
-    /// Whether the machine goes down: tasks end with the agent, to run again with the next.
+    /// Set when the host is shutting down. Tasks then stop with the agent, and the next agent
+    /// restarts them.
     pub halts: Arc<AtomicBool>,
-    /// Told when a task has started, and when an allocation has ended.
+    /// Notified when a task starts or an allocation ends.
     pub crowd_changed: Notify,
-    /// Takes sockets on which tasks ask for the API.
+    /// Hands Task API sockets to the HTTP server.
     pub sockets: mpsc::Sender<TaskSocket>,
 }
 
 impl Site {
-    /// Where the driver keeps what it knows of a task.
+    /// Returns the directory of the driver's state files for a task.
     pub fn task_state_dir(&self, alloc: &str, task: &str) -> PathBuf {
         self.settings.state_dir.join("tasks").join(alloc).join(task)
     }
 
-    /// For what the agent keeps of the secrets of an allocation's tasks. Not below the allocation's own directory, where a
-    /// task could put something else in its place.
+    /// Returns the directory for the agent's copies of task secrets. It is outside the allocation
+    /// directory, where a task could replace it.
     pub fn private_dir(&self, alloc: &AllocId) -> AllocDir {
         AllocDir::new(&self.settings.state_dir.join("private"), alloc)
     }
 
-    /// Has the servers show with the node what happened to it. What they were told a moment ago is no news.
+    /// Logs and records a node event, unless the same event was recorded recently.
     pub(crate) fn tell(&self, message: &str) {
         self.node_out.send_if_modified(|node| {
             let is_known =
@@ -114,7 +115,8 @@ impl Site {
         });
     }
 
-    /// Asks the servers, again and again while they are away. What they refuse is an answer.
+    /// Runs a blocking query, retrying while the servers are unavailable or busy. Other errors are
+    /// returned.
     pub async fn learn(
         &self,
         question: Question,
@@ -134,44 +136,44 @@ impl Site {
     }
 }
 
-/// The [`steady`] time, with a random number.
+/// Returns the monotonic time together with a random number for jitter.
 pub fn moment() -> super::task::lifecycle::Moment {
     super::task::lifecycle::Moment { time: steady(), random: ids::random_u64() }
 }
 
-/// The time.
+/// Returns the wall clock time.
 pub fn now() -> Timestamp {
     Timestamp(clock::unix_nanos())
 }
 
-/// The time for waits: they last as long as was asked, also when the clock is set meanwhile.
+/// Returns the monotonic time. Use it for delays, which must not change when the wall clock is set.
 pub fn steady() -> Steady {
     Steady(clock::steady_nanos())
 }
 
-/// Has `wake` be no later than `time`.
+/// Lowers `wake` to `time` if that is earlier.
 pub fn sooner<T: Copy + Ord>(wake: &mut Option<T>, time: T) {
     *wake = Some(wake.map_or(time, |earlier| earlier.min(time)));
 }
 
-/// Completes at `time`; never when there is none.
+/// Sleeps until a wall clock time, or forever if there is none.
 pub async fn until(time: Option<Timestamp>) {
     until_steady(time.map(to_steady)).await;
 }
 
-/// The [`steady`] time at which the clock shows `time`, unless it is set.
+/// Converts a wall clock time to monotonic time, using the current offset.
 fn to_steady(time: Timestamp) -> Steady {
     let wait = time.since(now());
     steady().plus(wait)
 }
 
-/// The [`steady`] time of something that an earlier agent wrote down, unless it never happened. It is past, also when the clock was
-/// set back since.
+/// Converts a persisted timestamp to monotonic time, or `None` if it is unset. The result is never
+/// in the future, even if the wall clock has been set back.
 pub fn recalled(time: Timestamp) -> Option<Steady> {
     (!time.is_never()).then(|| to_steady(time).min(steady()))
 }
 
-/// Completes at a [`steady`] time; never when there is none.
+/// Sleeps until a monotonic time, or forever if there is none.
 pub async fn until_steady(time: Option<Steady>) {
     match time {
         Some(time) => tokio::time::sleep(time.since(steady()).to_std()).await,

@@ -1,4 +1,4 @@
-//! ◇ Cores that a task asked for (`cores`) are its own: the node's other tasks are kept off them while it is there.
+//! Enforces `resources.cores`: keeps all other tasks off the cores that a task has reserved.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use super::context::Site;
 use super::reserved_cores::Shares;
 use super::run::Lines;
 
-/// Goes on until told to stop; does nothing while nobody has cores of its own.
+/// Updates the cpusets whenever the set of allocations changes. Idle while no cores are reserved.
 pub(crate) async fn keep(site: Arc<Site>, lines: watch::Receiver<Lines>, stop: Stop) {
-    // What an earlier agent did is not known.
+    // The previous agent may have left restricted cpusets, so always apply once.
     let mut was_shared = false;
     loop {
         let mut shares = Shares::default();
@@ -30,7 +30,7 @@ pub(crate) async fn keep(site: Arc<Site>, lines: watch::Receiver<Lines>, stop: S
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropped only by the stop: it says no more than that it is time to look.
+            // Cancel safe: the notification carries no data.
             () = site.crowd_changed.notified() => {}
         }
     }

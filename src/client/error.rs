@@ -1,63 +1,63 @@
-//! What can go wrong on a node, as those who ask it are told. Texts that Nomad's clients match are Nomad's.
+//! Errors of the node's API. Messages that Nomad's clients match use Nomad's text.
 
 use stead_driver::DriverError;
 use stead_sys::error::{self, Kind};
 use stead_sys::node_api_error::NodeApiError;
 
-/// Why the node did not do what it was asked.
+/// Failure of a request to the node.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No such allocation here.
+    /// The allocation is not on this node.
     #[error("Unknown allocation \"{0}\"")]
     UnknownAlloc(String),
     /// The allocation has no such task.
     #[error("Could not find task runner for task: {0}")]
     UnknownTask(String),
-    /// The allocation has no such task; the words for signals.
+    /// The allocation has no such task. Nomad uses this text for signals.
     #[error("Task not found")]
     TaskNotFound,
-    /// Several things went wrong.
+    /// Several tasks failed the request.
     #[error("{}", error::several(.0))]
     Several(Vec<String>),
-    /// A path leads out of the allocation's directory.
+    /// A path escapes the allocation directory.
     #[error("Path escapes the alloc directory")]
     Escapes,
-    /// A task's secrets are nobody else's business.
+    /// The path is in a task's secrets directory.
     #[error("Reading secret file prohibited: {0}")]
     Secret(String),
-    /// Only files can be read.
+    /// A directory was opened as a file.
     #[error("file {0:?} is a directory")]
     IsDirectory(String),
-    /// Pipes, sockets and devices are not read.
+    /// The path is a FIFO, socket or device.
     #[error("file {0:?} is not a regular file")]
     NotAFile(String),
-    /// A file could not be looked at.
+    /// A file could not be opened or inspected.
     #[error("{text}")]
     File {
-        /// As Go tells it.
+        /// Message in Go's format.
         text: String,
-        /// Whether there is no such file.
+        /// Whether the file does not exist.
         missing: bool,
     },
     /// The task is not running.
     #[error("Task not running")]
     NotRunning,
-    /// The allocation is over or being stopped.
+    /// The allocation is terminal or stopping.
     #[error("restart of an alloc that should not run")]
     ShouldNotRun,
-    /// No such signal.
+    /// The signal name is unknown.
     #[error("unknown signal `{0}`")]
     UnknownSignal(String),
-    /// Garbage collection of something that lives or is not there.
+    /// The allocation to garbage-collect is still running, or unknown.
     #[error("No such allocation on client, or allocation not eligible for GC")]
     NotCollectable,
-    /// Somebody else's request is in the way; ask again.
+    /// Another request is in progress. The caller should retry.
     #[error("alloc {0}: busy")]
     Busy(String),
-    /// The agent is ending.
+    /// The agent is shutting down.
     #[error("alloc {0}: the agent is stopping")]
     Stopping(String),
-    /// The driver refused; it names the task and what was attempted.
+    /// The driver failed. Its error names the task and the operation.
     #[error(transparent)]
     Driver(DriverError),
 }
@@ -69,7 +69,7 @@ impl From<ClientError> for NodeApiError {
 }
 
 impl ClientError {
-    /// What it means to the one who asked.
+    /// Returns the error class, which determines the HTTP status.
     pub fn kind(&self) -> Kind {
         match self {
             Self::UnknownAlloc(_) => Kind::NotFound,

@@ -1,5 +1,7 @@
-//! ◇ When a server last answered this node. An allocation may be told to end when that is too long ago
-//! (`stop_on_client_after`): whoever takes its place must not run beside it.
+//! Tracks the last successful heartbeat, for `stop_on_client_after`.
+//!
+//! Such an allocation is stopped when no server has responded for that long, so that it does not
+//! run alongside its replacement.
 
 use std::fs::OpenOptions;
 use std::path::PathBuf;
@@ -10,34 +12,34 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use stead_model::Nanos;
 use stead_sys::clock;
 
-/// How long a new agent may take to reach a server before the time without an agent is held against what runs. A server on
-/// the same machine starts meanwhile.
+/// Time a restarted agent has to reach a server before its downtime counts against allocations. A
+/// server on the same host may still be starting.
 const FIRST: Duration = Duration::from_secs(10);
 
-/// When servers were last heard of, also by the agent before this one.
+/// Time of the last server contact, persisted across agent restarts.
 #[derive(Debug)]
 pub struct Contact {
-    /// Its time of change is the time of the last answer.
+    /// File whose modification time is the time of the last contact.
     file: PathBuf,
     last: Mutex<Heard>,
-    /// Whether anything here ends by it. If not, the disk is left in peace.
+    /// Whether any allocation uses `stop_on_client_after`. Otherwise the file is not written.
     counts: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Heard {
     at: Instant,
-    /// How long it had been by then, for an agent that has heard none yet.
+    /// Time without contact that had already passed at `at`. Zero after the first heartbeat.
     before: Duration,
-    /// How long servers bear to hear nothing. A shorter silence is none.
+    /// Heartbeat TTL. A shorter gap does not count as lost contact.
     ttl: Duration,
 }
 
 impl Contact {
-    /// With what an earlier agent left in `file`; without that, a server was heard just now.
+    /// Loads the last contact from `file`. Without the file, the last contact is now.
     pub fn open(file: PathBuf) -> Self {
         let left = std::fs::metadata(&file).and_then(|found| found.modified());
-        // The wall clock is all there is over a restart of the machine; one that went back says nothing.
+        // Only the wall clock survives a reboot. If it went backwards, assume no downtime.
         let before = left.ok().and_then(|at| wall().duration_since(at).ok());
         let last = Heard {
             at: clock::monotonic(),
@@ -51,7 +53,7 @@ impl Contact {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A server answered, and wants to be asked again within `ttl`.
+    /// Records a successful heartbeat. The next one is due within `ttl`.
     pub fn heard(&self, ttl: Duration) {
         *self.last() = Heard { at: clock::monotonic(), before: Duration::ZERO, ttl };
         if self.counts.load(Ordering::Relaxed) {
@@ -59,13 +61,13 @@ impl Contact {
         }
     }
 
-    /// How much longer servers bear the silence since their last answer.
+    /// Returns the remaining time of the heartbeat TTL.
     pub fn lease_left(&self) -> Duration {
         let Heard { at, ttl, .. } = *self.last();
         ttl.saturating_sub(at.elapsed())
     }
 
-    /// From now on the next agent knows when the last answer was.
+    /// Starts persisting the time of the last contact for the next agent.
     pub fn record(&self) {
         if !self.counts.swap(true, Ordering::Relaxed) {
             let Heard { at, before, .. } = *self.last();
@@ -75,7 +77,7 @@ impl Contact {
         }
     }
 
-    /// How long something may still go on that may do so for `limit` without an answer.
+    /// Returns the time left for an allocation whose `stop_on_client_after` is `limit`.
     pub fn remaining(&self, limit: Nanos) -> Nanos {
         let Heard { at, before, ttl } = *self.last();
         let own = at.elapsed();
@@ -89,7 +91,7 @@ impl Contact {
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(&self.file);
         let written = file.and_then(|file| file.set_modified(at));
         if let Err(error) = written {
-            tracing::warn!(file = %self.file.display(), %error, "the next agent will not know how long no server answered");
+            tracing::warn!(file = %self.file.display(), %error, "failed to persist the time of the last server contact");
         }
     }
 }
@@ -111,12 +113,12 @@ mod tests {
         let file = dir.path().join("contact");
         let first = Contact::open(file.clone());
         first.heard(TTL);
-        assert!(!file.exists(), "nothing ends by it");
+        assert!(!file.exists(), "no allocation needs the file yet");
         first.record();
         assert!(first.remaining(LIMIT) > Nanos::from_secs(60));
         assert!(
             first.remaining(Nanos::ZERO) > Nanos::from_secs(5),
-            "the next answer is not due yet"
+            "the next heartbeat is not due yet"
         );
         first.heard(TTL);
         assert!(Contact::open(file.clone()).remaining(LIMIT) > Nanos::from_secs(60));
@@ -129,12 +131,12 @@ mod tests {
         let second = Contact::open(file.clone());
         second.record();
         let asks = second.remaining(LIMIT);
-        assert!(Nanos::ZERO < asks && asks <= Nanos::from_secs(10), "it asks first: {asks:?}");
+        assert!(Nanos::ZERO < asks && asks <= Nanos::from_secs(10), "a restarted agent gets a grace period: {asks:?}");
         second.last().at -= FIRST;
         assert_eq!(second.remaining(LIMIT), Nanos::ZERO);
         let third = Contact::open(file.clone());
         third.record();
-        assert!(third.remaining(LIMIT) <= Nanos::from_secs(10), "asking is no answer");
+        assert!(third.remaining(LIMIT) <= Nanos::from_secs(10), "a restart does not count as contact");
         third.heard(TTL);
         assert!(Contact::open(file).remaining(LIMIT) > Nanos::from_secs(60));
     }

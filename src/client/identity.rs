@@ -1,4 +1,4 @@
-//! ◇ Who this node is: an id and a secret, made once and kept in its own directory.
+//! The node's ID and secret, generated once and stored in the state directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,38 +6,39 @@ use std::path::{Path, PathBuf};
 use stead_model::NodeId;
 use stead_sys::{fs, ids};
 
-/// Who this node is.
+/// Credentials of this node.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// Never an address, never used twice.
+    /// Random UUID, independent of the node's address and never reused.
     pub id: NodeId,
-    /// Proves to the servers that it is who it says.
+    /// Authenticates the node to the servers.
     pub secret: String,
 }
 
-/// Why the node cannot know who it is.
+/// Failure to load or store the node's identity.
 #[derive(Debug, thiserror::Error)]
-#[error("node identity `{}`: {doing}", path.display())]
+#[error("failed to {doing} node identity file `{}`", path.display())]
 pub struct IdentityError {
-    /// The file.
+    /// Path of the file.
     pub path: PathBuf,
-    /// Which step.
+    /// Operation that failed: `read` or `write`.
     pub doing: &'static str,
-    /// Why.
+    /// Underlying error.
     #[source]
     pub source: io::Error,
 }
 
 impl Identity {
-    /// Reads it from `dir`, or makes it there. Nomad: the files have its names, so a node can be taken over.
+    /// Loads the identity from `dir`, generating it if necessary. The files have Nomad's names, so
+    /// a Nomad node keeps its identity when it is migrated.
     pub fn load(dir: &Path) -> Result<Self, IdentityError> {
         Ok(Self { id: kept(&dir.join("client-id"))?.into(), secret: kept(&dir.join("secret-id"))? })
     }
 
-    /// A number that follows from the id.
+    /// Returns a number derived from the node ID.
     pub(crate) fn seed(&self) -> u64 {
         let digits: String = self.id.as_str().chars().filter(|c| *c != '-').take(16).collect();
-        // An id is a UUID.
+        // Cannot fail: the ID is a UUID.
         u64::from_str_radix(&digits, 16).unwrap_or(1)
     }
 }
@@ -48,7 +49,7 @@ fn kept(path: &Path) -> Result<String, IdentityError> {
         Ok(text) if is_uuid(text.trim()) => return Ok(text.trim().to_ascii_lowercase()),
         Ok(_) => {
             let source =
-                io::Error::other("it does not hold a UUID; remove it to become a new node");
+                io::Error::other("expected a UUID; hint: remove the file to register as a new node");
             return Err(failed("read")(source));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

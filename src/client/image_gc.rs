@@ -1,4 +1,5 @@
-//! ◇ Removes images some time after their last task. Nomad: its docker driver does. Which ones is the store's to say.
+//! Removes images some time after their last task stops, as Nomad's Docker driver does. The image
+//! store selects which ones.
 
 use std::time::Duration;
 
@@ -6,22 +7,22 @@ use stead_image::Store;
 use stead_sys::error;
 use stead_sys::tasks::Stop;
 
-/// After a failure, most likely of the disk, it is tried again.
+/// Delay after a failed collection, which is most likely a disk error.
 const AGAIN: Duration = Duration::from_mins(1);
 
-/// Goes on until told to stop; asleep as long as no task lets an image go.
+/// Runs until stopped. Sleeps until a task releases an image or the next image is due.
 pub(crate) async fn collect(store: Store, delay: Duration, stop: Stop) {
     loop {
         let next = match store.collect_spent(delay).await {
             Ok((removed, next)) => {
                 if !removed.images.is_empty() {
                     let (images, bytes) = (removed.images.len(), removed.bytes);
-                    tracing::info!(images, bytes, "removed images that no task has used lately");
+                    tracing::info!(images, bytes, "removed unused images");
                 }
                 next
             }
             Err(error) => {
-                tracing::warn!(error = %error::chain(&error), "unused images stay");
+                tracing::warn!(error = %error::chain(&error), "failed to remove unused images");
                 Some(AGAIN)
             }
         };
@@ -34,7 +35,7 @@ pub(crate) async fn collect(store: Store, delay: Duration, stop: Stop) {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Both only say that it is time to look again.
+            // Cancel safe: both are only wake-ups.
             () = due => {}
             () = store.released() => {}
         }

@@ -1,4 +1,5 @@
-//! ◇ What a node finds on its own machine, before it speaks to anybody. It takes a while, and the servers need none of it.
+//! First phase of client start-up: directories, identity, journal and fingerprint. It is slow and
+//! needs no server, so it can run while the servers start.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use super::journal::{self, Journal, Recovered};
 use super::metadata::Metadata;
 use super::{Parts, StartError, context, node};
 
-/// A node that is ready to begin.
+/// A client that is fingerprinted but not yet started.
 #[derive(Debug)]
 pub struct Prepared {
     pub(crate) config: ClientConfig,
@@ -24,7 +25,7 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Reads what an earlier agent left, and looks at the machine. Waits for the disk.
+    /// Loads the previous agent's state and fingerprints the host. Blocks on disk I/O.
     pub fn new(mut config: ClientConfig, parts: Parts) -> Result<Self, StartError> {
         make_dirs(&config)?;
         let identity = Identity::load(&config.state_dir).map_err(StartError::Identity)?;
@@ -37,7 +38,7 @@ impl Prepared {
     }
 }
 
-/// What was configured, and what people said since.
+/// Loads the dynamic metadata and merges it into `config.meta`.
 fn metadata(config: &mut ClientConfig) -> Result<Metadata, StartError> {
     let configured = std::mem::take(&mut config.meta);
     let meta = Metadata::load(&config.state_dir, configured).map_err(StartError::Metadata)?;
@@ -58,7 +59,7 @@ fn make_dir(path: &std::path::Path, mode: u32) -> std::io::Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
 
-/// The node as it is now.
+/// Fingerprints the drivers and builds the node.
 fn look(
     config: &ClientConfig,
     identity: &Identity,

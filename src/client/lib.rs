@@ -1,24 +1,29 @@
-//! ◇ The node: makes the allocations it was given run, and says how they are.
+//! The client: runs the allocations assigned to this node and reports their status.
 //!
 //! ```text
-//!  servers ──desired──▶ watch ──▶ reconcile ◆ ──▶ alloc runner ──▶ task runner ──▶ driver
-//!     ▲  ▲                                          │    │             │
-//!     │  └── register, heartbeat ◀── fingerprint    │    └── journal ◀─┘
-//!     └───────── status (folded) ◀──────────────────┘
+//!  servers ──desired──▶ watch ──▶ reconcile ──▶ alloc runner ──▶ task runner ──▶ driver
+//!     ▲  ▲                                        │    │             │
+//!     │  └── register, heartbeat ◀── fingerprint  │    └── journal ◀─┘
+//!     └───────── status (coalesced) ◀─────────────┘
 //! ```
 //!
-//! Tasks of this room, each with what it reads and writes:
-//! - `register`: node in, lease kept; `watch_desired`: blocking question in, newest answer out;
-//! - `images`: unused images out; `cores`: tasks off the cores of others;
-//! - `Resolver`: questions about names in, answers out, from what the servers know;
-//! - `Keeper`: answer in, one alloc runner per allocation out; `StatusBoard`: news in, batches out;
-//! - one runner per allocation and one per task, told through bounded mailboxes, heard through watch channels.
+//! Background tasks:
 //!
-//! Everything a task needs to be found again is journaled before it is made ([`journal`]): the agent may be killed at any
-//! time, and the next one goes on, before it has spoken to any server. A stop of the agent leaves the tasks alone.
+//! - `register` registers the node and sends heartbeats.
+//! - `watch_desired` follows the assigned allocations with a blocking query.
+//! - `AllocSupervisor` owns one runner per allocation, which owns one runner per task. Runners
+//!   receive commands through bounded mailboxes and publish their status through watch channels.
+//! - `PendingUpdates` sends status updates to the servers in batches.
+//! - `Resolver` serves DNS for services.
+//! - `image_gc` removes unused images, and `cores` keeps tasks off reserved cores.
 //!
-//! It composes driver, image, network, checks and logs, and never sees the state, the scheduler or the log: what it knows
-//! of the servers is [`Upstream`]. The agent makes it; http asks it through [`Local`].
+//! Everything needed to reattach to a task is written to the [`journal`] before the task is
+//! created. The agent can therefore be killed at any time, and the next agent recovers without
+//! contacting a server. Stopping the agent leaves tasks running.
+//!
+//! The client has no access to the state store, the scheduler or the Raft log. It reaches the
+//! servers only through [`Upstream`]. The agent creates the client, and the HTTP API calls it
+//! through [`ClientEndpoint`].
 
 pub mod alloc;
 pub mod artifact;
@@ -83,48 +88,48 @@ use workload::socket::TaskSocket;
 use crate::artifact::Artifacts;
 use crate::checks::Trust;
 
-/// Rooms the client composes, made by the agent.
+/// Subsystems that the agent creates for the client.
 #[derive(Debug, Clone)]
 pub struct Parts {
-    /// The drivers of this node.
+    /// Task drivers of this node.
     pub drivers: Drivers,
-    /// Its images; none on a node that runs no containers.
+    /// Image store, or `None` if the node runs no containers.
     pub images: Option<Store>,
 }
 
-/// Why a client does not start.
+/// Failure to start the client.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A directory of its own cannot be made.
-    #[error("client: make directory `{}`", path.display())]
+    /// A state or allocation directory could not be created.
+    #[error("client: failed to create directory `{}`", path.display())]
     Dir {
-        /// Which.
+        /// Path of the directory.
         path: PathBuf,
-        /// Why.
+        /// Underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// It does not know who it is.
-    #[error("client: find out who this node is")]
+    /// The node ID or secret could not be loaded.
+    #[error("client: failed to load the node identity")]
     Identity(#[source] IdentityError),
-    /// It does not know what people said of it.
-    #[error("client: read its metadata (`meta.json` in its own directory)")]
+    /// The dynamic node metadata could not be loaded.
+    #[error("client: failed to read `meta.json` in the state directory")]
     Metadata(#[source] std::io::Error),
-    /// It cannot remember.
-    #[error("client: open its journal")]
+    /// The journal could not be opened.
+    #[error("client: failed to open the journal")]
     Journal(#[source] JournalError),
-    /// It cannot look after the network of its allocations.
-    #[error("client: open its network")]
+    /// The networks of existing allocations could not be restored.
+    #[error("client: failed to restore allocation networks")]
     Network(#[source] NetworkError),
 }
 
-/// Sockets of tasks that may wait for the agent to answer on them: more than a node has tasks.
+/// Capacity of the queue of Task API sockets. Exceeds the number of tasks on a node.
 const SOCKETS: usize = 4096;
 
-/// How long the tasks may take to stop where they end with the agent.
+/// Time allowed for stopping all tasks when they are stopped together with the agent.
 const DESTROY: Duration = Duration::from_secs(40);
 
-/// What ends a client.
+/// Handle for shutting down a running client.
 #[derive(Debug)]
 pub struct Running {
     tasks: Tasks,
@@ -139,13 +144,14 @@ pub struct Running {
 }
 
 impl Running {
-    /// Sockets on which tasks ask for the API, for the one who answers. Only the first who asks gets them.
+    /// Takes the receiver of Task API sockets, for the HTTP server to serve. Later calls return
+    /// `None`.
     pub fn task_sockets(&mut self) -> Option<mpsc::Receiver<TaskSocket>> {
         self.sockets.take()
     }
 
-    /// Stops every task and leaves nothing of any allocation, then ends. Where the servers keep their data, the next agent
-    /// runs them again.
+    /// Stops all tasks, removes all allocations from the node, and shuts down. If the servers keep
+    /// their state, the next agent runs the allocations again.
     pub async fn destroy(self) {
         self.board.hide_ends();
         let lines = self.lines.borrow().clone();
@@ -154,51 +160,53 @@ impl Running {
         }
         let gone = async {
             for line in lines.values() {
-                // The sender goes when the allocation is gone.
+                // An error means that the runner has exited, so the allocation is gone too.
                 drop(line.view.clone().wait_for(|view| view.gone).await);
             }
         };
         if tokio::time::timeout(DESTROY, gone).await.is_err() {
-            tracing::warn!("client: some allocations did not go in time");
+            tracing::warn!("client: timed out waiting for allocations to be removed");
         }
         self.shutdown().await;
     }
 
-    /// Stops every task because the machine goes down, then ends. The next agent runs them again, in the same directories.
+    /// Stops all tasks for a host shutdown, then shuts down. The next agent restarts them in the
+    /// same directories.
     pub async fn halt(mut self) {
         self.halts.store(true, Ordering::Release);
         self.grace = DESTROY;
         self.shutdown().await;
     }
 
-    /// Ends every loop and writes what is pending. Tasks go on.
+    /// Stops the background loops and flushes the journal. Tasks keep running.
     pub async fn shutdown(self) {
         if !self.tasks.shutdown(self.grace).await {
-            tracing::warn!("client: some loops did not end in time");
+            tracing::warn!("client: timed out waiting for background tasks to stop");
         }
         if let Some(network) = self.networks.opened().await {
             match network.remove_all().await {
-                // What runs keeps its network, and with it the bridge and the rules.
+                // Running allocations keep their networks, and therefore the bridge and its rules.
                 Ok(()) | Err(NetworkError::InUse(_)) => {}
                 Err(error) => {
-                    tracing::warn!(error = %stead_sys::error::chain(&error), "the bridge was not removed");
+                    tracing::warn!(error = %stead_sys::error::chain(&error), "failed to remove the network bridge");
                 }
             }
             network.clone().close().await;
         }
-        // From here on the host's resolvers answer the tasks.
+        // Tasks now query the host's resolvers, so the DNS server can stop.
         if let Some(resolver) = &self.resolver {
             resolver.shutdown(self.grace).await;
         }
         let closed = tokio::task::spawn_blocking(move || self.writer.close()).await;
         if closed.is_err() {
-            tracing::warn!("client: the journal's writer ended unexpectedly");
+            tracing::warn!("client: journal writer exited unexpectedly");
         }
     }
 }
 
 impl Local {
-    /// Takes over what an earlier agent left, and begins. Does not wait for a server.
+    /// Recovers the previous agent's allocations and starts the background tasks. Does not wait for
+    /// a server.
     pub async fn start(
         prepared: Prepared,
         upstream: Arc<dyn Upstream>,
@@ -287,7 +295,7 @@ fn settings(config: &ClientConfig) -> Settings {
     }
 }
 
-/// The network room, not opened yet, and the networks that an earlier agent left in use.
+/// Returns the unopened network and the plans of the networks that the previous agent left in use.
 fn networks(
     config: &ClientConfig,
     (identity, node): (&Identity, &Node),
@@ -303,7 +311,7 @@ fn networks(
     }
     let plan = |row: &AllocRow| {
         let mut plan: NetworkPlan = serde_json::from_value(row.network.clone()?).ok()?;
-        // The machine may have got other addresses while no agent ran.
+        // The host's addresses may have changed while no agent was running.
         let published =
             network::published(&network::with_node_addresses(Arc::clone(&row.alloc), node));
         if let Some(wanted) = &wanted {
@@ -316,7 +324,7 @@ fn networks(
     (Networks::new(wanted, stop), plans)
 }
 
-/// Keeps in order what allocations share.
+/// Spawns the loops that manage shared resources: reserved cores and images.
 fn tend(
     site: &Arc<Site>,
     lines: watch::Receiver<Lines>,
@@ -330,7 +338,8 @@ fn tend(
     }
 }
 
-/// Has the node tell the servers of itself, and hear what they want of it. What comes back counts its registrations.
+/// Spawns the registration and allocation watch loops. The returned channel counts successful
+/// registrations.
 fn speak(
     site: &Arc<Site>,
     addresses: Addresses,

@@ -1,5 +1,5 @@
-//! ◇ Metadata of the node: what is configured, and what people change while it runs. The latter is kept in the node's
-//! own directory.
+//! Node metadata: static values from the configuration, overlaid with dynamic changes. The changes
+//! are persisted in the state directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,17 +10,17 @@ use stead_sys::fs;
 
 const FILE: &str = "meta.json";
 
-/// Metadata, and where it is from.
+/// Static and dynamic metadata of the node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// From the node's configuration.
+    /// Static metadata from the configuration.
     pub configured: BTreeMap<String, String>,
-    /// What was changed; none hides a key that is configured.
+    /// Dynamic changes. `None` hides a configured key.
     changed: MetaChange,
 }
 
 impl Metadata {
-    /// What is configured, with the changes that are kept in `dir`.
+    /// Combines `configured` with the changes stored in `dir`.
     pub(crate) fn load(dir: &Path, configured: BTreeMap<String, String>) -> io::Result<Self> {
         let changed = match std::fs::read(dir.join(FILE)) {
             Ok(text) => serde_json::from_slice(&text)?,
@@ -30,12 +30,12 @@ impl Metadata {
         Ok(Self { configured, changed })
     }
 
-    /// Keeps the changes in `dir`.
+    /// Persists the dynamic changes in `dir`.
     pub(crate) fn save(&self, dir: &Path) -> io::Result<()> {
         fs::write_atomic(&dir.join(FILE), &serde_json::to_vec(&self.changed)?, 0o600)
     }
 
-    /// With more changes.
+    /// Returns a copy with `change` applied.
     pub(crate) fn with(&self, change: MetaChange) -> Self {
         let mut meta = self.clone();
         meta.changed.extend(change);
@@ -43,13 +43,13 @@ impl Metadata {
         meta
     }
 
-    /// What was set while it ran.
+    /// Returns the values that were set at run time.
     pub fn dynamic(&self) -> BTreeMap<&str, &str> {
         let set = |(key, value)| Some((String::as_str(key), Option::as_deref(value)?));
         self.changed.iter().filter_map(set).collect()
     }
 
-    /// All there is.
+    /// Returns the effective metadata.
     pub fn all(&self) -> BTreeMap<String, String> {
         let mut all = self.configured.clone();
         for (key, value) in &self.changed {

@@ -1,5 +1,7 @@
-//! ◇ The network room, opened when an allocation first needs it: an agent that runs none leaves the machine's links and
-//! tables alone, and does not wait for them at its start.
+//! Opens the network subsystem when an allocation first needs it.
+//!
+//! An agent without such allocations does not touch the host's links or nftables, and starts
+//! faster.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,21 +12,21 @@ use stead_sys::error;
 use stead_sys::tasks::Stop;
 use tokio::sync::{OnceCell, watch};
 
-/// The network room, when there is one.
+/// Network subsystem that is opened on first use.
 #[derive(Debug, Clone)]
 pub struct Networks {
     config: Option<NetworkConfig>,
-    /// The node's addresses as they are now. Locked for moments only.
+    /// Current addresses of the node. Never held across an await.
     hosts: Arc<Mutex<Vec<Vec<IpAddr>>>>,
     room: Arc<OnceCell<Network>>,
-    /// Whether what an earlier agent left is taken over. Until then nobody gets the room, and so nothing is given up for the want
-    /// of it: where that fails the agent ends.
+    /// Whether recovery has finished. All users wait for it, so no allocation fails because of a
+    /// failed recovery. In that case the agent exits.
     settled: Arc<watch::Sender<bool>>,
     stop: Stop,
 }
 
 impl Networks {
-    /// Opens nothing yet. [`Networks::take_over`] is to follow.
+    /// Does not open the network. The caller must run recovery next.
     pub fn new(config: Option<NetworkConfig>, stop: &Stop) -> Self {
         let hosts = config.as_ref().map(|config| config.settings.host_networks.clone());
         let hosts = Arc::new(Mutex::new(hosts.unwrap_or_default()));
@@ -32,7 +34,8 @@ impl Networks {
         Self { config, hosts, room, settled, stop: stop.clone() }
     }
 
-    /// Opens the room when an earlier agent left networks: `plans`, or what it did not come to write down.
+    /// Opens the network if the previous agent left any state behind: `plans`, or networks that it
+    /// created but had not journaled.
     pub async fn take_over(&self, plans: Vec<NetworkPlan>) -> Result<(), NetworkError> {
         if let Some(config) = &self.config
             && (config.is_left() || !plans.is_empty())
@@ -44,11 +47,11 @@ impl Networks {
     }
 
     async fn settled(&self) {
-        // Its other end is `self`.
+        // Cannot fail: `self` holds the sender.
         drop(self.settled.subscribe().wait_for(|settled| *settled).await);
     }
 
-    /// The room; none on a node that may make no networks.
+    /// Opens the network if necessary. Returns `None` if this node cannot create networks.
     pub async fn get(&self) -> Result<Option<&Network>, NetworkError> {
         let Some(config) = &self.config else { return Ok(None) };
         self.settled().await;
@@ -64,19 +67,19 @@ impl Networks {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The node's addresses are these now: what is published answers there.
+    /// Moves the published ports to the node's new addresses.
     pub async fn follow(&self, hosts: Vec<Vec<IpAddr>>, published: Vec<Published>) {
         self.hosts().clone_from(&hosts);
         let Some(room) = self.opened().await else { return };
         match room.follow(hosts, published).await {
             Ok(unheld) => tell_unheld(unheld),
             Err(error) => {
-                tracing::warn!(error = %error::chain(&error), "ports are not published at the node's new addresses");
+                tracing::warn!(error = %error::chain(&error), "failed to publish ports on the node's new addresses");
             }
         }
     }
 
-    /// The room if anybody needed it so far, this agent or an earlier one.
+    /// Returns the network if it is already open.
     pub async fn opened(&self) -> Option<&Network> {
         self.settled().await;
         self.room.get()
@@ -90,7 +93,7 @@ async fn open(
 ) -> Result<Network, NetworkError> {
     let (network, restored) = Network::open(config, plans, stop).await?;
     for alloc in restored.missing {
-        tracing::info!(%alloc, "its network is gone and is made anew");
+        tracing::info!(%alloc, "allocation network is missing; recreating it");
     }
     tell_unheld(restored.unheld);
     Ok(network)
@@ -98,6 +101,6 @@ async fn open(
 
 fn tell_unheld(unheld: Vec<(String, NetworkError)>) {
     for (alloc, error) in unheld {
-        tracing::warn!(%alloc, error = %error::chain(&error), "a port of it was taken meanwhile");
+        tracing::warn!(%alloc, error = %error::chain(&error), "failed to rebind a published port");
     }
 }

@@ -1,5 +1,5 @@
-//! ◆ The node as the servers are told: from what was found, what the drivers say, and what its owner decided. Its
-//! class is computed by the servers.
+//! Builds the `Node` that is registered with the servers, from the fingerprint, the drivers and the
+//! configuration. The servers compute its class. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,6 @@ use super::config::ClientConfig;
 use super::fingerprint::{Fingerprint, Interface};
 use super::identity::Identity;
 
-/// Puts the node together.
 pub(crate) fn node(
     config: &ClientConfig,
     identity: &Identity,
@@ -49,17 +48,17 @@ pub(crate) fn node(
     }
 }
 
-/// The attribute with the node's own address.
+/// Attribute that holds the node's primary address.
 pub(crate) const ADDRESS: &str = "unique.network.ip-address";
 
-/// `node` with the addresses that were found now; none when it has them already.
+/// Returns `node` with the addresses of `interfaces`, or `None` if no update is needed.
 pub(crate) fn moved(node: &Node, interfaces: &[Interface]) -> Option<Node> {
     let networks = node_networks(interfaces);
     let known = &node.node_resources.node_networks;
     let leads_out = |network: &NodeNetwork| {
         network.device != "lo" && network.addresses.iter().any(|one| one.alias == "default")
     };
-    // Without its route for a moment, a machine has not moved to loopback.
+    // A briefly missing default route must not move the node to loopback.
     let is_cut_off = known.iter().any(leads_out) && !networks.iter().any(leads_out);
     if *known == networks || is_cut_off {
         return None;
@@ -73,8 +72,9 @@ pub(crate) fn moved(node: &Node, interfaces: &[Interface]) -> Option<Node> {
     Some(node)
 }
 
-/// `node` with so many MiB for allocations; none when that is about what it has. What they use is theirs already, so it only grows:
-/// when an agent that began on a full disk has seen it emptied.
+/// Returns `node` with `free_mb` of allocatable disk, or `None` if that is not significantly more
+/// than before. The value never shrinks, because space used by allocations is already accounted
+/// for. It grows when a disk that was full at start-up is cleaned up.
 pub(crate) fn roomier(node: &Node, free_mb: i64) -> Option<Node> {
     let known = node.node_resources.disk.disk_mb;
     if free_mb <= known + known / 4 + 16 {
@@ -85,21 +85,21 @@ pub(crate) fn roomier(node: &Node, free_mb: i64) -> Option<Node> {
     Some(node)
 }
 
-/// What the machine is short of when an allocation fails for that `reason`, if it is that.
+/// Returns the exhausted host resource that an allocation's failure `reason` indicates, if any.
 pub(crate) fn shortage(reason: &str) -> Option<&'static str> {
-    // As the standard library writes errno(3): EAGAIN, ENOMEM, ENFILE, EMFILE, ENOSPC.
+    // `io::Error`'s formatting of EAGAIN, ENOMEM, ENFILE, EMFILE and ENOSPC.
     const SHORTAGES: [(&str, &str); 5] = [
         ("(os error 11)", "processes"),
         ("(os error 12)", "memory"),
         ("(os error 23)", "open files"),
         ("(os error 24)", "open files"),
-        ("(os error 28)", "room on a disk"),
+        ("(os error 28)", "disk space"),
     ];
     let found = SHORTAGES.iter().find(|(error, _)| reason.contains(error));
     found.map(|(_, what)| *what)
 }
 
-/// `node` with something that happened to it, which those read who look at the node.
+/// Returns `node` with an added node event.
 pub(crate) fn with_event(node: &Node, message: &str, now: Timestamp) -> Node {
     let mut node = node.clone();
     node.push_event(NodeEvent { timestamp: now, ..NodeEvent::new("Client", message) });

@@ -1,4 +1,5 @@
-//! ◇ What the servers know, kept at hand for those who ask again and again: one long question for each thing, no polling.
+//! Caches server query results for frequent readers such as the DNS server. Each entry is kept
+//! current by one blocking query.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,20 +13,20 @@ use tokio_util::sync::DropGuard;
 
 use super::upstream::{Question, Told, Upstream, retry_after};
 
-/// So many questions are open at a time. Another one takes the place of that which nobody asked for the longest time.
+/// Maximum number of live queries. Beyond it, the least recently used is evicted.
 const OPEN: usize = 1024;
-/// A question that nobody asked for so long is closed at its next answer.
+/// An entry unused for this long is evicted when its query next returns.
 const KEEP: Duration = Duration::from_mins(5);
-/// How long a first answer may take.
+/// Time to wait for the first result of a query.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Clones share what they learn.
+/// Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Learned {
     upstream: Arc<dyn Upstream>,
     node: NodeId,
     tasks: Tasks,
-    /// Locked for moments only.
+    /// Never held across an await.
     open: Arc<Mutex<HashMap<Question, Open>>>,
 }
 
@@ -37,12 +38,11 @@ struct Open {
 }
 
 impl Learned {
-    /// Knows nothing yet.
     pub(crate) fn new(upstream: Arc<dyn Upstream>, node: NodeId, tasks: Tasks) -> Self {
         Self { upstream, node, tasks, open: Arc::default() }
     }
 
-    /// The newest answer. `None` when the servers give no first one in time.
+    /// Returns the latest result, or `None` if the first one does not arrive in time.
     pub(crate) async fn ask(&self, question: Question) -> Option<Arc<Told>> {
         let mut told = self.follow(question);
         let known = told.borrow().clone();
@@ -82,16 +82,16 @@ impl Learned {
         let (mut after, mut failures) = (0, 0);
         loop {
             let asked = self.upstream.learn(&self.node, question.clone(), after);
-            // A question; nothing is lost when it is not answered.
+            // Cancel safe: the query is read-only.
             let Some(answer) = stop.run_until_cancelled(asked).await else { return };
             match answer {
                 Ok((index, told)) => {
                     (after, failures) = (index, 0);
                     tell.send_replace(Some(Arc::new(told)));
                 }
-                // What is known stays known while nobody can be asked: old news are better than none.
+                // Keep serving the stale result while the servers are unreachable.
                 Err(error) => {
-                    tracing::debug!(error = %error::chain(&error), ?question, "not learned");
+                    tracing::debug!(error = %error::chain(&error), ?question, "cached server query failed");
                     failures += 1;
                     let pause = tokio::time::sleep(retry_after(failures));
                     if stop.run_until_cancelled(pause).await.is_none() {

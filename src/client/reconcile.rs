@@ -1,45 +1,48 @@
-//! ◆ What the node was given against what it runs: which allocations to start, update, stop and forget.
+//! Compares the allocations assigned to the node with those it has, and decides which to start,
+//! update and remove. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_model::{AllocId, Allocation, Index};
 
-/// What is to be done, in this order: what stops makes room for what starts.
+/// Changes to apply, in field order: stopping allocations frees resources for new ones.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Steps {
-    /// No server knows them any more: stop them if they run, and leave nothing of them.
+    /// Unknown to the servers. Stop them if they are running, and remove them.
     pub forget: Vec<AllocId>,
-    /// The servers changed something of them; most often they want them gone.
+    /// Modified by the servers, usually to stop them.
     pub update: Vec<Arc<Allocation>>,
-    /// New.
+    /// New allocations to run.
     pub start: Vec<Arc<Allocation>>,
-    /// New, and not wanted any more: said to be over, so that their room is given to others.
+    /// New but already stopped by the servers. Report them as complete to free their resources.
     pub decline: Vec<Arc<Allocation>>,
 }
 
-/// What the node has of an allocation.
+/// Local state of an allocation.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Known {
-    /// When a server last changed what the node knows of it.
+    /// `AllocModifyIndex` of the node's copy.
     pub index: Index,
-    /// Whether nothing of it runs and its ports and addresses are free.
+    /// Whether all tasks have stopped and the ports and addresses are released.
     pub ended: bool,
-    /// Set when another cluster gave it. That these servers do not know it says nothing then: they may have lost their
-    /// data, and be about to get it back. It goes on until they want another in its place.
+    /// Set if a different cluster assigned the allocation. The current servers may have lost their
+    /// data and be about to restore it, so the allocation keeps running until they assign a
+    /// replacement.
     pub of_others: Option<Arc<Allocation>>,
-    /// Ports of this machine that it has until it has ended.
+    /// Host ports that it holds until it has ended.
     pub ports: Vec<u16>,
 }
 
-/// Compares. `running` holds every allocation the node has anything of.
+/// Computes the changes. `running` contains every allocation with state on this node.
 ///
-/// `settled` are allocations the node is done with and has nothing of; what the servers last said of them may be
-/// older than what they were told.
+/// `settled` contains allocations that the node has finished and removed. The servers' view of them
+/// may be stale.
 ///
-/// An allocation that replaces others of this node is not started before they have ended: it was given their
-/// room. Nor is one with a port of something that is to go, of which the servers may know nothing, as after a snapshot was
-/// restored. To be called again whenever one has.
+/// An allocation that replaces or preempts others on this node waits for them to stop, because it
+/// was given their resources. It also waits for any stopping allocation that holds one of its
+/// ports, which the servers may not know about after a snapshot restore. Call this again whenever
+/// an allocation stops.
 pub fn reconcile(
     desired: &BTreeMap<AllocId, Arc<Allocation>>,
     running: &BTreeMap<AllocId, Known>,
@@ -49,7 +52,7 @@ pub fn reconcile(
         let lives = running.get(id).is_some_and(|known| !known.ended);
         lives && desired.get(id).is_none_or(|alloc| alloc.is_server_terminal())
     };
-    // By the name that says which of its job's allocations it is.
+    // Match by name, such as `web.app[0]`.
     let replaces = |new: &Allocation, known: &Known| {
         let old = known.of_others.as_ref();
         let is_same =
@@ -140,7 +143,7 @@ mod tests {
             |ended| BTreeMap::from([("old".into(), Known { index: 7, ended, ..Known::default() })]);
         assert_eq!(reconcile(&desired, &at(false), &BTreeSet::new()), Steps::default());
         assert_eq!(reconcile(&desired, &at(true), &BTreeSet::new()).start, [Arc::new(new.clone())]);
-        // A canary runs beside the one it may replace later.
+        // A canary runs alongside the allocation that it may replace later.
         let beside = BTreeMap::from([(id, Arc::new(new)), alloc("old", 7, DesiredStatus::Run)]);
         assert_eq!(reconcile(&beside, &at(false), &BTreeSet::new()).start.len(), 1);
     }
@@ -184,7 +187,7 @@ mod tests {
         let steps = reconcile(&desired, &at(false).into(), &none);
         assert_eq!((steps.forget, steps.start), (vec!["old".into()], Vec::new()));
         assert_eq!(reconcile(&desired, &at(true).into(), &none).start, [new.1]);
-        // The servers have their data again.
+        // The servers have restored their data.
         let known = BTreeMap::from([old.clone()]);
         assert_eq!(reconcile(&known, &at(false).into(), &none), Steps::default());
     }

@@ -1,17 +1,18 @@
-//! ◆ Which cores tasks have for themselves, and which tasks are kept off them.
+//! Computes which cores are reserved, and which tasks must be kept off them.
+//! Pure: no I/O, clock or randomness.
 
 use stead_model::{Allocation, Task};
 
-/// Who has cores, and who has none of its own.
+/// Reserved cores, and the tasks that share the rest.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shares {
     pub(crate) taken: Vec<u16>,
-    /// Tasks, each with its allocation, that run on what is left.
+    /// Allocation ID and name of each task without reserved cores.
     pub(crate) others: Vec<(String, String)>,
 }
 
 impl Shares {
-    /// Counts an allocation that has not ended.
+    /// Adds the tasks of a live allocation.
     pub(crate) fn add(&mut self, alloc: &Allocation) {
         for task in alloc.group().iter().flat_map(|group| &group.tasks) {
             let given = alloc.allocated_resources.tasks.get(&task.name);
@@ -24,7 +25,7 @@ impl Shares {
     }
 }
 
-/// Whether the task's own configuration says where it runs.
+/// Whether the task pins itself with `cpuset_cpus`.
 fn chooses(task: &Task) -> bool {
     let chosen = task.config.as_ref().and_then(|config| config.get("cpuset_cpus"));
     chosen.and_then(|cores| cores.as_str()).is_some_and(|cores| !cores.is_empty())

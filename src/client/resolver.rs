@@ -1,4 +1,5 @@
-//! ◇ The node's own DNS: what its names mean is learned from the servers, all others are those of the host's resolvers.
+//! Connects the node's DNS server to its data. Service names are resolved through the servers, and
+//! other names are forwarded to the host's resolvers.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
@@ -16,10 +17,10 @@ use super::query_cache::Learned;
 use super::upstream::{Question, Told, Upstream};
 use crate::discovery::dns::{Domain, Instance, Listener, Surroundings};
 
-/// Where who asks from elsewhere than a task looks for services.
+/// Namespace for queries that do not come from a task.
 const DEFAULT_NAMESPACE: &str = "default";
 
-/// The node's DNS. Clones are the same one.
+/// The node's DNS server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Resolver {
     domain: Domain,
@@ -31,12 +32,14 @@ pub(crate) struct Resolver {
 #[derive(Debug)]
 struct Known {
     learned: Learned,
-    /// The namespaces of tasks by their addresses. An address that is given again gets the new one's. Locked for moments only.
+    /// Namespace of each allocation address, overwritten when an address is reused. Never held
+    /// across an await.
     namespaces: Mutex<HashMap<IpAddr, String>>,
 }
 
 impl Resolver {
-    /// Begins to answer, if it is to. A node whose port is taken does without: its tasks ask the host's resolvers.
+    /// Starts the DNS server if it is configured. If the port is in use, logs a warning and returns
+    /// `None`. Tasks then use the host's resolvers.
     pub(crate) async fn start(
         config: Option<&DnsConfig>,
         upstream: &Arc<dyn Upstream>,
@@ -50,12 +53,14 @@ impl Resolver {
                 let holder = port_owner::find(Protocol::Udp, Ipv4Addr::LOCALHOST.into(), port);
                 tracing::warn!(
                     %error, %holder,
-                    "dns: port {port} of 127.0.0.1 cannot be had, so services are not found by name; `client {{ dns {{ port = … }} }}` names another"
+                    "dns: failed to bind 127.0.0.1:{port}, service DNS is disabled; hint: \
+                     choose another port with `client {{ dns {{ port = … }} }}`"
                 );
                 return None;
             }
         };
-        // It answers until the network of the tasks leads elsewhere, which is later than everything else ends.
+        // Uses its own stop token: DNS must keep working until task queries are redirected, which
+        // happens last in a shutdown.
         let tasks = Tasks::new("dns", &Stop::new());
         let learned = Learned::new(Arc::clone(upstream), node.clone(), tasks.clone());
         let known = Arc::new(Known { learned, namespaces: Mutex::default() });
@@ -64,12 +69,12 @@ impl Resolver {
         Some(Self { domain, port, known, tasks })
     }
 
-    /// Its port on loopback.
+    /// Returns the loopback port.
     pub(crate) fn port(&self) -> u16 {
         self.port
     }
 
-    /// Notes whose questions come from that address. Returns the domains in which its tasks look for short names.
+    /// Records the namespace of queries from `address`. Returns the allocation's search domains.
     pub(crate) fn admit(&self, alloc: &Allocation, address: Option<Ipv4Addr>) -> [String; 2] {
         if let Some(address) = address {
             let mut known = self.known.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,10 +83,9 @@ impl Resolver {
         self.domain.searches(&alloc.namespace)
     }
 
-    /// Ends it.
     pub(crate) async fn shutdown(&self, grace: Duration) {
         if !self.tasks.shutdown(grace).await {
-            tracing::warn!("dns: some questions did not end in time");
+            tracing::warn!("dns: timed out waiting for queries to finish");
         }
     }
 }
@@ -92,7 +96,7 @@ impl Surroundings for Known {
         known.get(&asker).map_or(DEFAULT_NAMESPACE, String::as_str).to_owned()
     }
 
-    /// Only services that are there are asked for one by one, so that names which somebody makes up cost the servers nothing.
+    /// Checks the service list first, so that queries for nonexistent names cause no server load.
     fn instances(
         &self,
         service: String,
@@ -116,7 +120,7 @@ impl Surroundings for Known {
         })
     }
 
-    /// Read at each question: that takes microseconds, and is never out of date.
+    /// Rereads `resolv.conf` for each query, which takes microseconds and is never stale.
     fn resolvers(&self) -> Vec<SocketAddr> {
         let host = etc_files::HOST_RESOLV_CONFS
             .map(|path| std::fs::read_to_string(path).unwrap_or_default());
@@ -125,7 +129,7 @@ impl Surroundings for Known {
     }
 }
 
-/// The address may name a link: `fe80::1%eth0`.
+/// Parses a nameserver address, which may have a zone: `fe80::1%eth0`.
 fn resolver(text: &str) -> Option<SocketAddr> {
     let (address, link) = text.split_once('%').unwrap_or((text, ""));
     Some(match address.parse().ok()? {

@@ -1,4 +1,5 @@
-//! ◇ The loops of the node: keep it registered, watch what the servers want, make it so.
+//! The node's main loops: registration and heartbeats, the watch on assigned allocations, and the
+//! supervisor that reconciles them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -25,34 +26,34 @@ use super::status::StatusBoard;
 use super::upstream::{self, Desired, Lease, Upstream, UpstreamError};
 use super::{fingerprint, node};
 
-/// By how many seconds a clock is set that nobody would call right before: what NTP corrects in passing is less.
+/// Smallest wall clock jump that is reported. Routine NTP corrections are smaller.
 const SET: i64 = 30;
 
-/// A disk with less than so many bytes free is as good as full.
+/// A disk with less free space than this is reported as full.
 const ROOM: u64 = 64 << 20;
 
-/// The allocations the node has anything of.
+/// Handles of all allocations with state on this node.
 pub(crate) type Lines = imbl::OrdMap<AllocId, AllocLine>;
 
-/// What of the node its owner or a router may change while the agent runs: its addresses, and room on its disk.
+/// Detects host changes between heartbeats: addresses, free disk space, clock jumps and file
+/// descriptor exhaustion.
 pub(crate) struct Addresses {
     pub interface: String,
     pub networks: BTreeMap<String, HostNetwork>,
-    /// Where allocations are; none when their room is configured.
+    /// Directory whose free space is advertised, or `None` if `disk_free_mb` is configured.
     pub disk: Option<PathBuf>,
     pub node: watch::Sender<Arc<Node>>,
-    /// Where allocations are.
+    /// Parent of the allocation directories.
     pub alloc_dir: PathBuf,
-    /// Whether hardly anything could be written there when it was looked at last.
+    /// Whether that disk was full at the last poll.
     pub is_full: bool,
-    /// Whether the agent could hardly open another file when it looked last.
+    /// Whether the agent was near its file descriptor limit at the last poll.
     pub is_short_of_files: bool,
-    /// What the clocks said then.
+    /// Clock values at the last poll.
     pub clock: Reading,
 }
 
 impl Addresses {
-    /// Those of a node that begins.
     pub(crate) fn of(config: &ClientConfig, node: watch::Sender<Arc<Node>>) -> Self {
         Self {
             interface: config.network_interface.clone(),
@@ -66,7 +67,7 @@ impl Addresses {
         }
     }
 
-    /// Looks at them again. Returns whether there is anything to tell the servers.
+    /// Polls the host. Returns whether the node changed and must be registered again.
     fn look(&mut self, site: &Site) -> bool {
         let has_news =
             self.look_at_files(site) | self.look_at_clock(site) | self.look_at_disk(site);
@@ -80,14 +81,14 @@ impl Addresses {
         let has_moved = self.node.send_if_modified(|node| {
             let Some(moved) = node::moved(node, &found) else { return false };
             let address = moved.attributes.get(node::ADDRESS);
-            tracing::warn!(address, "this machine has other addresses now");
+            tracing::warn!(address, "host addresses changed");
             *node = Arc::new(moved);
             true
         });
         has_news || has_grown || has_moved
     }
 
-    /// Tells when the clock was set: launches, leases and certificates go by it.
+    /// Reports wall clock jumps, which affect periodic launches, leases and certificates.
     fn look_at_clock(&mut self, site: &Site) -> bool {
         let now = Reading::now();
         let set = now.set_since(std::mem::replace(&mut self.clock, now));
@@ -95,21 +96,21 @@ impl Addresses {
             return false;
         }
         let (way, why) = if set > 0 {
-            ("forward", "it was set, or the machine slept")
+            ("forward", "the clock was set, or the host was suspended")
         } else {
-            ("back", "it was set")
+            ("back", "the clock was set")
         };
         site.tell(&format!(
-            "The clock of this machine went {way} by {} s at once: {why}",
+            "System clock jumped {way} by {} s: {why}",
             set.abs()
         ));
         true
     }
 
-    /// Tells when tasks, their logs and images have hardly any room left, and when that is over.
+    /// Reports when the allocation disk becomes full, and when it recovers.
     fn look_at_disk(&mut self, site: &Site) -> bool {
         let Some(room) = fs::room(&self.alloc_dir) else { return false };
-        // Between the two it is as it was: what is written and deleted all the time is no news.
+        // Hysteresis, so that usage near the threshold does not flood the node's events.
         let is_full = room < if self.is_full { 2 * ROOM } else { ROOM };
         if is_full == self.is_full {
             return false;
@@ -117,15 +118,15 @@ impl Addresses {
         self.is_full = is_full;
         let dir = self.alloc_dir.display();
         let message = match (is_full, room) {
-            (true, 0) => format!("The disk with {dir} is full, or takes no writes"),
-            (true, _) => format!("The disk with {dir} is almost full: {} MiB are free", room >> 20),
-            (false, _) => format!("The disk with {dir} has room again"),
+            (true, 0) => format!("The disk with {dir} is full or read-only"),
+            (true, _) => format!("The disk with {dir} is almost full: {} MiB free", room >> 20),
+            (false, _) => format!("The disk with {dir} has free space again"),
         };
         site.tell(&message);
         true
     }
 
-    /// Tells when tasks begin to fail because the agent has too many files open, and when that is over.
+    /// Reports when the agent runs out of file descriptors, and when it recovers.
     fn look_at_files(&mut self, site: &Site) -> bool {
         let Ok(files) = OpenFiles::own() else { return false };
         if files.is_short() == self.is_short_of_files {
@@ -135,18 +136,21 @@ impl Addresses {
         let OpenFiles { count, most } = files;
         let message = if files.is_short() {
             format!(
-                "The agent has {count} of {most} files open: tasks and connections fail; raise `LimitNOFILE` of its unit and restart it"
+                "The agent has {count} of {most} files open, so tasks and connections fail; \
+                 raise `LimitNOFILE` in its systemd unit and restart it"
             )
         } else {
-            format!("The agent can open files again: it has {count} of {most}")
+            format!("The agent can open files again: {count} of {most} in use")
         };
         site.tell(&message);
         true
     }
 }
 
-/// Registers the node, again whenever it changes, and says that it is alive. `registered` counts the servers' states
-/// that the node was new to: more than one means that servers forgot it, or went back to a state before what they `desired`.
+/// Registers the node whenever it changes, and sends heartbeats in between.
+///
+/// `registered` is incremented at the first registration, and again whenever the servers have lost
+/// the node or rolled back to a state older than `desired`.
 pub(crate) async fn register(
     site: Arc<Site>,
     mut addresses: Addresses,
@@ -157,7 +161,8 @@ pub(crate) async fn register(
     let (upstream, mut changes) = (&site.upstream, site.node.clone());
     let (mut is_new, mut known, mut failures) = (true, false, 0);
     loop {
-        // Said with the registration; what is marked as seen here would not wake anybody.
+        // Changes go out with this registration. They are marked as seen below, so they cause no
+        // further wake-up.
         known &= !addresses.look(&site);
         let current = Arc::clone(&changes.borrow_and_update());
         let seen = desired.borrow().as_ref().map_or((0, 0), |seen| (seen.term, seen.index));
@@ -171,7 +176,7 @@ pub(crate) async fn register(
         let answer: Result<Lease, UpstreamError> = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropped by the stop only: a lost answer is asked for again by the next agent.
+            // Cancelled only at shutdown. The next agent registers again.
             answer = asked => answer,
         };
         let pause = match answer {
@@ -179,12 +184,13 @@ pub(crate) async fn register(
                 (known, failures) = (true, 0);
                 site.contact.heard(lease.ttl);
                 site.has_neighbours.store(lease.has_neighbours, Ordering::Relaxed);
-                // Under a new leader the state goes on from the newest that anybody saw.
+                // A new leader must start from a state at least as new as any that the node has
+                // seen.
                 let (term, index) = seen;
                 let went_back = term != 0 && lease.term > term && lease.since < index;
                 if went_back {
                     tracing::warn!(
-                        "the servers went back to an older state: a snapshot or an older disk"
+                        "server state was rolled back by a snapshot restore or an older disk"
                     );
                 }
                 if std::mem::take(&mut is_new) || went_back {
@@ -193,14 +199,14 @@ pub(crate) async fn register(
                 lease.ttl / 2
             }
             Err(error) if error.kind == Kind::NotFound && known => {
-                tracing::warn!("the servers do not know this node any more; it registers again");
+                tracing::warn!("node is unknown to the servers; registering again");
                 (is_new, known) = (true, false);
                 continue;
             }
             Err(error) => {
                 let lease = site.contact.lease_left();
                 if failures > 3 && lease.is_zero() {
-                    tracing::warn!(error = %error::chain(&error), "servers not reached");
+                    tracing::warn!(error = %error::chain(&error), "failed to reach the servers");
                 }
                 failures += 1;
                 upstream::beat_again_after(failures, lease)
@@ -215,7 +221,7 @@ pub(crate) async fn register(
     }
 }
 
-/// Asks what the servers want, again and again.
+/// Follows the node's assigned allocations with a blocking query.
 pub(crate) async fn watch_desired(
     site: Arc<Site>,
     upstream: Arc<dyn Upstream>,
@@ -234,25 +240,25 @@ pub(crate) async fn watch_desired(
         let answer = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Servers that forgot the node count from the beginning, and so does it.
+            // The servers lost the node or rolled back, so their indexes start over.
             Ok(()) = registered.changed() => {
                 (index, epoch) = (0, epoch + 1);
                 continue;
             }
-            // A question; nothing is lost when it is not answered.
+            // Cancel safe: the query is read-only.
             answer = upstream.desired(&node, index) => answer,
         };
         match answer {
             Ok(answer) => {
                 failures = 0;
-                // An older state, from a server that lags behind, must not undo a newer one.
+                // A response from a lagging server must not replace a newer one.
                 if answer.index >= index {
                     index = answer.index;
                     desired.send_replace(Some(Arc::new(Desired { epoch, ..answer })));
                 }
             }
             Err(error) => {
-                tracing::debug!(error = %error::chain(&error), "desired allocations not known");
+                tracing::debug!(error = %error::chain(&error), "failed to fetch assigned allocations");
                 failures += 1;
                 tokio::select! {
                     biased;
@@ -264,19 +270,19 @@ pub(crate) async fn watch_desired(
     }
 }
 
-/// For how long ended allocations are kept for their logs.
+/// Limits on retaining terminal allocations for their logs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Keep {
-    /// Until there are so many allocations …
+    /// Maximum number of allocations on the node.
     pub allocs: usize,
-    /// … or so many percent of the disk are in use.
+    /// Maximum disk usage, in percent.
     pub disk_usage: i64,
 }
 
-/// How often the disk is looked at while there is something that could go.
+/// Interval of disk usage checks while there are terminal allocations.
 const LOOK: Duration = Duration::from_mins(1);
 
-/// Owns the allocations: starts what is new, tells what changed, forgets what nobody knows.
+/// Owns the allocation runners: starts new ones, forwards updates and removes obsolete ones.
 pub(crate) struct Keeper {
     pub site: Arc<Site>,
     pub board: Arc<StatusBoard>,
@@ -284,11 +290,11 @@ pub(crate) struct Keeper {
     pub desired: watch::Receiver<Option<Arc<Desired>>>,
     pub lines: watch::Sender<Lines>,
     pub keep: Keep,
-    /// What the node is done with, as long as the servers speak of it.
+    /// Allocations that were removed or declined but that the servers still list.
     settled: BTreeSet<AllocId>,
-    /// Jobs whose tasks run although the servers know nothing of them, as its owner was told.
+    /// Jobs from a previous cluster that still run here, as last reported in a node event.
     strangers: BTreeSet<String>,
-    /// That of the state that was looked at last.
+    /// Epoch of the last reconciled server state.
     epoch: Option<u64>,
     changed: Arc<Notify>,
 }
@@ -315,10 +321,11 @@ impl Keeper {
         }
     }
 
-    /// Takes over what an earlier agent left, before any server is asked. What no record tells of goes.
+    /// Restarts the runners from the journal without contacting a server, and removes leftovers
+    /// that have no journal row.
     pub(crate) async fn recover(&mut self, recovered: Recovered) {
         for (id, reason) in recovered.damaged {
-            tracing::error!(alloc = %id, %reason, "journal row is damaged; the allocation is removed");
+            tracing::error!(alloc = %id, %reason, "corrupt journal row; removing the allocation");
             let alloc = Arc::new(Allocation { id: id.clone(), ..Allocation::default() });
             let row = AllocRow { alloc, doomed: true, ..AllocRow::default() };
             self.start(row, Some(BTreeMap::new())).await;
@@ -350,7 +357,7 @@ impl Keeper {
     async fn step(&mut self) {
         let Some(desired) = self.desired.borrow_and_update().clone() else { return };
         let cluster: Arc<str> = desired.cluster.as_str().into();
-        // What the servers said before counts no more: all that they say now is news.
+        // After a rollback, earlier indexes are meaningless, so treat every allocation as changed.
         let went_back = self.epoch.replace(desired.epoch).is_some_and(|last| last != desired.epoch);
         if went_back {
             self.settled.clear();
@@ -401,13 +408,15 @@ impl Keeper {
         }
     }
 
-    /// Nobody sees them in a list, and they take room that the servers give to others.
+    /// Reports jobs from a previous cluster. They appear in no listing, and use resources that the
+    /// servers consider free.
     fn note_strangers(&mut self, jobs: BTreeSet<String>) {
         if !jobs.is_subset(&self.strangers) {
             let names: Vec<&str> = jobs.iter().map(String::as_str).collect();
             let message = format!(
-                "Tasks that an earlier cluster gave go on, and the servers know nothing of them: run their jobs ({}) again to have \
-                 them back, or end all tasks of this node with `stead agent -end-tasks`",
+                "Tasks from a previous cluster are still running and are unknown to the \
+                 servers; run their jobs ({}) again to replace them, or stop all tasks on \
+                 this node with `stead agent -end-tasks`",
                 names.join(", ")
             );
             self.site.tell(&message);
@@ -429,7 +438,7 @@ impl Keeper {
         self.lines.send_modify(|lines| drop(lines.insert(id, line)));
     }
 
-    /// What runs is reached where the node is now.
+    /// Moves published ports and service registrations to the node's current addresses.
     async fn republish(&self) {
         let node = Arc::clone(&self.site.node.borrow());
         let lines = self.lines.borrow().clone();
@@ -460,27 +469,29 @@ impl Keeper {
         }
     }
 
-    /// Nomad: ended allocations stay for their logs, until there are too many; those that ended first go first.
-    /// Returns whether any are left.
+    /// Removes terminal allocations beyond the limits, oldest first, as Nomad does. Returns whether
+    /// any remain.
     async fn collect(&self) -> bool {
         let lines = self.lines.borrow().clone();
         let excess = lines.len().saturating_sub(self.keep.allocs);
         let ended_at = |line: &AllocLine| {
             line.tasks.values().map(|task| task.view.borrow().state.finished_at).max()
         };
-        // Without its files an allocation whose end the servers do not know would be new to the next agent.
+        // Keep an allocation until the servers have its final status. Otherwise the next agent
+        // would run it again.
         let is_told = |id: &AllocId| !self.board.is_unsent(id);
         let mut ended: Vec<_> = lines
             .iter()
             .filter(|(id, line)| line.view.borrow().ended && is_told(id))
             .map(|(_, line)| (ended_at(line), line))
             .collect();
-        // One after the other: what it frees is seen when it is gone.
+        // Remove one at a time: the freed space is only visible afterwards.
         let is_full = !ended.is_empty()
             && fingerprint::disk_usage(&self.site.settings.alloc_dir) > self.keep.disk_usage;
         let excess = excess.max(usize::from(is_full));
         ended.sort_by_key(|(at, _)| *at);
-        // Also those that cannot go yet: nobody says when they can.
+        // Count allocations with unsent status too, because nothing signals when they become
+        // removable.
         let all = lines.values().filter(|line| line.view.borrow().ended).count();
         let is_left = all > excess.min(ended.len());
         for (_, line) in ended.into_iter().take(excess) {
@@ -490,7 +501,7 @@ impl Keeper {
     }
 }
 
-/// An allocation that was not wanted any more when the node first heard of it.
+/// Returns the final status of an allocation that was already stopped when the node received it.
 fn declined(alloc: &Allocation) -> Allocation {
     Allocation {
         client_status: ClientStatus::Complete,
@@ -500,8 +511,8 @@ fn declined(alloc: &Allocation) -> Allocation {
     }
 }
 
-/// Ends and removes what belongs to no allocation of the journal: an agent died before the first row, or somebody removed the
-/// journal.
+/// Stops and removes leftovers of allocations that are not in the journal. These exist if an agent
+/// died before writing the first row, or if the journal was deleted.
 async fn sweep(site: &Site, lines: &Lines) {
     let state = &site.settings.state_dir;
     let own = ["tasks", "etc", "private"].map(|name| state.join(name));
@@ -514,18 +525,18 @@ async fn sweep(site: &Site, lines: &Lines) {
             }
             site.drivers.end_unknown(&site.settings.cgroup_parent, &name).await;
             match AllocDir::new(&dir, &name.as_str().into()).remove() {
-                Ok(()) => tracing::info!(alloc = %name, "removed what an allocation left"),
-                Err(error) => tracing::warn!(error = %error::chain(&error), "leftover stays"),
+                Ok(()) => tracing::info!(alloc = %name, "removed leftover allocation directory"),
+                Err(error) => tracing::warn!(error = %error::chain(&error), "failed to remove leftover allocation directory"),
             }
         }
     }
     if !lines.is_empty() {
         return;
     }
-    // Or all of the agent's files are gone, and what ran with them would run a second time beside its successor.
+    // The whole state directory may be gone. Its tasks would then run alongside their replacements.
     for alloc in site.drivers.running_below(state.join("tasks")).await {
         if site.drivers.end_unknown(&site.settings.cgroup_parent, &alloc).await {
-            tracing::warn!(%alloc, "this node's own files are lost; what still ran of the allocation was ended");
+            tracing::warn!(%alloc, "client state was lost; killed the remaining processes of the allocation");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! ◇ How allocations are, on the way to the servers: at once when nothing is on the way, folded while something is.
+//! Sends allocation status updates to the servers. An update goes out immediately if no request is
+//! in flight, and is coalesced with others otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,29 +11,30 @@ use tokio::sync::{Notify, watch};
 
 use super::upstream::{self, Upstream};
 
-/// The newest word on each allocation that the servers do not have yet.
+/// The latest status of each allocation that the servers have not acknowledged.
 #[derive(Debug, Default)]
 pub struct StatusBoard {
-    /// Locked for moments only.
+    /// Never held across an await.
     unsent: Mutex<Unsent>,
     wake: Notify,
-    /// How much of what was said the servers have.
+    /// Sequence number of the last acknowledged update.
     delivered: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Unsent {
     allocs: BTreeMap<AllocId, Allocation>,
-    /// Those on the way.
+    /// Allocations in the request that is in flight.
     sending: BTreeSet<AllocId>,
-    /// How often something was said.
+    /// Sequence number of the last queued update.
     said: u64,
-    /// Set while the node ends its tasks: that they are over is not told, for nobody meant their jobs to end.
+    /// Set while the node stops its tasks for a shutdown. Terminal statuses are then dropped,
+    /// because the jobs are meant to keep running.
     hides_ends: bool,
 }
 
 impl StatusBoard {
-    /// Says how an allocation is. What was said of it before and not sent yet is of no interest any more.
+    /// Queues a status update, replacing any unsent update of the same allocation.
     pub fn put(&self, alloc: Allocation) {
         let mut unsent = self.lock();
         if unsent.hides_ends && alloc.client_status.is_terminal() {
@@ -44,22 +46,22 @@ impl StatusBoard {
         self.wake.notify_one();
     }
 
-    /// Whether the servers are still to hear how an allocation is.
+    /// Returns whether an update of the allocation is queued or in flight.
     pub fn is_unsent(&self, id: &AllocId) -> bool {
         let unsent = self.lock();
         unsent.allocs.contains_key(id) || unsent.sending.contains(id)
     }
 
-    /// From now on the servers are not told of an allocation that it is over. They go on to want it, so the next agent of
-    /// this node runs it again.
+    /// Drops all later terminal statuses. The servers keep the allocations assigned, so the next
+    /// agent runs them again.
     pub fn hide_ends(&self) {
         self.lock().hides_ends = true;
     }
 
-    /// Completes when the servers have everything that was said until now.
+    /// Waits until the servers have acknowledged all updates queued so far.
     pub async fn delivered(&self) {
         let said = self.lock().said;
-        // The sender lives as long as the board.
+        // Cannot fail: `self` holds the sender.
         drop(self.delivered.subscribe().wait_for(|delivered| *delivered >= said).await);
     }
 
@@ -80,7 +82,7 @@ impl StatusBoard {
         }
     }
 
-    /// Sends until told to stop.
+    /// Sends updates until stopped.
     pub async fn run(self: Arc<Self>, node: NodeId, upstream: Arc<dyn Upstream>, stop: Stop) {
         let mut failures = 0;
         loop {
@@ -95,7 +97,7 @@ impl StatusBoard {
             let sent = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                // Dropped only by the stop: the next agent tells everything again.
+                // Cancelled only at shutdown. The next agent reports every status again.
                 sent = upstream.update(&node, allocs.clone()) => sent,
             };
             let Err(error) = sent else {
@@ -105,11 +107,11 @@ impl StatusBoard {
             };
             if error.kind == Kind::Invalid {
                 self.delivered.send_replace(said);
-                // Nothing will make them accept it; keep the node's other news flowing.
-                tracing::error!(error = %error::chain(&error), "servers refuse the state of allocations");
+                // Retrying cannot succeed and would block later updates.
+                tracing::error!(error = %error::chain(&error), "servers rejected allocation status updates");
                 continue;
             }
-            tracing::warn!(error = %error::chain(&error), "state of allocations not delivered yet");
+            tracing::warn!(error = %error::chain(&error), "failed to send allocation status updates; retrying");
             self.put_back(allocs);
             failures += 1;
             tokio::select! {

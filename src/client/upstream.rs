@@ -1,5 +1,5 @@
-//! ◇ What the node needs of the servers. The agent implements it: an in-process call on one box, a connection
-//! otherwise. The node never knows which.
+//! The client's interface to the servers. The agent implements it with in-process calls or with
+//! RPC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -15,21 +15,21 @@ use stead_model::{
 };
 use stead_sys::error::Kind;
 
-/// The servers, as a node sees them. Every call may fail and is made again by the node.
+/// Server operations that a node uses. Any call may fail, and the client retries it.
 pub trait Upstream: Debug + Send + Sync {
-    /// Registers the node, or what changed of it. It is ready for allocations when this returns.
+    /// Registers or updates the node. On success, the node is ready for allocations.
     fn register(&self, node: Arc<Node>) -> BoxFuture<'_, Result<Lease, UpstreamError>>;
 
-    /// Says that the node is alive. [`Kind::NotFound`] when the servers do not know it: register again.
+    /// Renews the node's lease. Fails with `ErrorKind::NotFound` if the node must register again.
     fn heartbeat(&self, node: &NodeId) -> BoxFuture<'_, Result<Lease, UpstreamError>>;
 
-    /// Every allocation of the node, each with its job, as soon as a server changed something of them after
-    /// `after`. Waits until then, or for some minutes.
+    /// Returns all allocations of the node, with their jobs. Blocks for up to several minutes until
+    /// a server changes one of them after index `after`.
     fn desired(&self, node: &NodeId, after: Index)
     -> BoxFuture<'_, Result<Desired, UpstreamError>>;
 
-    /// What the servers know of something that a task reads, with the index of that state: as soon as it is newer than
-    /// `after`, or after some minutes.
+    /// Returns data that a task reads, with its index. Blocks for up to several minutes until the
+    /// index exceeds `after`.
     fn learn(
         &self,
         node: &NodeId,
@@ -37,7 +37,7 @@ pub trait Upstream: Debug + Send + Sync {
         after: Index,
     ) -> BoxFuture<'_, Result<(Index, Told), UpstreamError>>;
 
-    /// Tells how allocations are. Of each only what a node may say is looked at.
+    /// Uploads allocation statuses. The servers read only the fields that the client owns.
     fn update(
         &self,
         node: &NodeId,
@@ -45,8 +45,8 @@ pub trait Upstream: Debug + Send + Sync {
     ) -> BoxFuture<'_, Result<(), UpstreamError>>;
 }
 
-/// The waits between attempts to reach a server; short at first, because at the start of a box the server is about to
-/// be there.
+/// Backoff between attempts to reach a server. It starts short, because a server in the same agent
+/// is usually about to be ready.
 const RETRY: [Duration; 6] = [
     Duration::from_millis(5),
     Duration::from_millis(20),
@@ -56,66 +56,68 @@ const RETRY: [Duration; 6] = [
     Duration::from_secs(5),
 ];
 
-/// How long to wait when that many attempts, one or more, failed in a row.
+/// Returns the delay after `failures` consecutive failures, which must be at least 1.
 pub(crate) fn retry_after(failures: usize) -> Duration {
     RETRY.get(failures.saturating_sub(1)).or(RETRY.last()).copied().unwrap_or_default()
 }
 
-/// The same for heartbeats, with so much left of the lease. No long pause while it can still be kept: tasks may end with it.
+/// Like [`retry_after`], but capped while `lease` has time left, because tasks may be stopped when
+/// it expires.
 pub(crate) fn beat_again_after(failures: usize, lease: Duration) -> Duration {
     const WHILE_LEASED: Duration = Duration::from_millis(500);
     let pause = retry_after(failures);
     if lease.is_zero() { pause } else { pause.min(WHILE_LEASED).min(lease) }
 }
 
-/// Something of the cluster that tasks read.
+/// A blocking query for cluster data that tasks read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Question {
-    /// The instances of a service that are well.
+    /// The healthy instances of a service.
     Service(ServiceKey),
-    /// The names of all services, each with the tags of its instances.
+    /// All service names, each with the tags of its instances.
     Services {
-        /// Of this namespace.
+        /// Namespace to list.
         namespace: String,
     },
-    /// A variable that a task may read.
+    /// One variable.
     Variable {
-        /// The task.
+        /// Task whose permissions apply.
         by: Asker,
-        /// The variable.
+        /// Namespace and path of the variable.
         key: VariableKey,
     },
-    /// Variables that a task may read, without their items.
+    /// Metadata of the variables that a task is authorized to read.
     Variables {
-        /// The task.
+        /// Task whose permissions apply.
         by: Asker,
-        /// Of this namespace; `*` is all.
+        /// Namespace to list, or `*` for all.
         namespace: String,
-        /// What their paths start with.
+        /// Path prefix.
         prefix: String,
     },
-    /// A new token that says who a task is.
+    /// A newly signed workload identity token.
     Identity {
-        /// The task.
+        /// Task that the token identifies.
         by: Asker,
-        /// The identity's name.
+        /// Name of the `identity` block.
         name: String,
     },
 }
 
-/// A task of this node: what it is told is between the servers and itself.
+/// The task on whose behalf a query is made. The result must not be shared with other tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Asker {
-    /// Its allocation.
+    /// Allocation ID.
     pub alloc: AllocId,
-    /// Its name.
+    /// Task name.
     pub task: String,
-    /// Whether its job says that it reads this, and nobody else.
+    /// Whether the job specification itself names the variable, as opposed to data that a template
+    /// read.
     #[serde(default)]
     pub is_from_job: bool,
 }
 
-/// The answer to a [`Question`] of the same name.
+/// Result of the [`WatchQuery`] variant of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
     Service(Vec<ServiceRegistration>),
@@ -125,28 +127,28 @@ pub enum Told {
     Identity(String),
 }
 
-/// What the servers want of a node.
+/// The allocations assigned to a node.
 #[derive(Debug, Clone, Default)]
 pub struct Desired {
-    /// The index of the state in which that was so. Give it to the next call.
+    /// State index of this result. Pass it as `after` in the next call.
     pub index: Index,
-    /// Which cluster the servers are; empty before it has an identity.
+    /// Cluster ID. Empty until the cluster has one.
     pub cluster: String,
-    /// All allocations the servers know of the node.
+    /// All allocations of the node that the servers know.
     pub allocs: Vec<Arc<Allocation>>,
-    /// The term of raft in which that was so; 0 when it is not known.
+    /// Raft term of this result, or 0 if unknown.
     pub term: u64,
-    /// Counts how often the servers went back to an older state; the node counts it.
+    /// Number of server state rollbacks that the node has detected. Set by the client.
     pub epoch: u64,
 }
 
-/// Why the servers did not do it.
+/// Failure of a server call.
 #[derive(Debug, thiserror::Error)]
 #[error("server: {reason}")]
 pub struct UpstreamError {
-    /// What it means.
+    /// Error class.
     pub kind: Kind,
-    /// For people.
+    /// Human-readable message.
     pub reason: String,
 }
 

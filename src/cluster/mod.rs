@@ -1,20 +1,17 @@
-//! ◇ Between agents: one port, TLS on both sides, HTTP/2 inside.
+//! Communication between agents: RPC, PKI and server membership. All traffic uses HTTP/2 over
+//! mutual TLS on one port.
 //!
 //! ```text
-//!  agent ──dials──▶ server   `h2`: register, heartbeat, what is desired, how allocations are; raft between servers
-//!  node ◀──asks──── server   `stead-reverse`: the node dials this one too, then the roles change. A node needs no open port.
-//!       ── /v1/… ──▶         on both: requests of the HTTP API that the other agent can answer, as they came
+//! agent ──dials──▶ server   ALPN `h2`: node registration, heartbeats, allocations, Raft
+//! node ◀──calls─── server   ALPN `stead-reverse`: the node dials, then serves. It needs no open port.
+//!       ── /v1/… ──▶        on both: HTTP API requests, forwarded unchanged
 //! ```
 //!
-//! - [`tls`]: who may speak: whoever has a certificate of the cluster's CA; servers carry a server's name in it.
-//! - [`authority`]: signs certificates where nobody brought any; [`joining`]: gets one for a token.
-//! - [`call`]: a connection on which calls are made. [`way`]: finds the server to call.
-//! - [`listen`]: a server's port; [`peers`]: other servers'. [`node_calls`]: what nodes ask of it. [`nodes`]: the nodes it can ask.
-//! - [`renewing`]: gets this agent's certificate renewed in time; [`renewed`]: reads it again when its files change.
-//! - [`servers`]: the servers as a node sees them. [`asked`]: the node dials to be asked.
-//! - [`founding`]: servers look for each other until one of them founds the cluster; [`circle`] ◆: which, and when.
-//! - [`growing`]: makes one voting server three, and three one. [`condition`]: how the others are. [`returned`]: whether they are back.
-//! - [`others`]: other agents as the HTTP API asks them; [`socket`]: a WebSocket on its way there.
+//! - `rpc`: connections, the RPC listener, the node endpoints and request forwarding.
+//! - `pki`: mutual TLS, the built-in CA, enrollment with a join token, renewal and reload.
+//! - `membership`: bootstrap, join, peer health, voter changes and forced recovery.
+//!
+//! The `agent` module assembles these parts. This module must not import `agent`.
 
 pub(crate) mod membership;
 pub(crate) mod pki;
@@ -31,31 +28,31 @@ use serde::{Deserialize, Serialize};
 use stead_client::UpstreamError;
 use stead_sys::error::Kind;
 
-/// ALPN: calls of whoever dialled.
+/// ALPN protocol of a connection on which the dialer sends the requests.
 const FORWARD: &[u8] = b"h2";
-/// ALPN: calls of whoever was dialled.
+/// ALPN protocol of a connection on which the listener sends the requests.
 const REVERSE: &[u8] = b"stead-reverse";
 
-/// What a message holds; streams are made of pieces as they come.
+/// Body of an RPC request or response, buffered or streamed.
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// An answer of the API as a message.
+/// Converts an HTTP API response to an RPC response.
 fn message(response: Response<stead_http::Body>) -> Response<Body> {
     response.map(|body| body.map_err(std::io::Error::other).boxed_unsync())
 }
 
-/// A message that is all there.
+/// Builds a buffered body.
 fn whole(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Why a call was not answered as wished.
+/// Failure of an RPC call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub(crate) struct RpcError {
-    /// What it means.
+    /// Error class, which decides whether the caller retries.
     pub kind: Kind,
-    /// For people.
+    /// Human-readable message.
     pub reason: String,
 }
 
@@ -64,7 +61,7 @@ impl RpcError {
         Self { kind, reason: reason.into() }
     }
 
-    /// The other side was not reached, or went away.
+    /// The remote end is unreachable or disconnected.
     fn away(reason: impl std::fmt::Display) -> Self {
         Self::new(Kind::Unavailable, reason.to_string())
     }
@@ -76,7 +73,7 @@ impl From<RpcError> for UpstreamError {
     }
 }
 
-/// An error on the wire.
+/// Wire format of an `RpcError`.
 #[derive(Debug, Serialize, Deserialize)]
 struct Refusal {
     kind: String,

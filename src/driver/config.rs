@@ -1,5 +1,9 @@
-//! ◆ Reading the `config` block of a task: a map of JSON values in which blocks are lists of maps, numbers
-//! may be written as strings, and an unknown key is an error that lists the known ones.
+//! Typed access to a task's `config` block.
+//!
+//! The block is a map of JSON values. Nested blocks are lists of maps, numbers can be written as
+//! strings, and an unknown key is an error that lists the valid keys.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +11,28 @@ use serde_json::{Map, Value};
 
 use super::error::DriverError;
 
-/// The keys one driver knows, in its config or in one of its blocks.
+/// Keys accepted in a driver's config or in one of its nested blocks.
 #[derive(Debug)]
 pub(crate) struct Schema {
-    /// The driver's name, for errors.
+    /// Driver name, for error messages.
     pub driver: &'static str,
-    /// Keys with effect.
+    /// Supported keys.
     pub known: &'static [&'static str],
-    /// Nomad's keys without effect here, and why.
+    /// Nomad keys that are not supported, each with the reason.
     pub unsupported: &'static [(&'static str, &'static str)],
 }
 
-/// A checked map: every key in it is known.
+/// A config map whose keys have been checked against a schema.
 #[derive(Debug)]
 pub(crate) struct Keys<'a> {
     driver: &'static str,
-    /// Prefix of the keys in errors: empty, or `mount.`
+    /// Key prefix for error messages, such as `mount.`. Empty at the top level.
     within: String,
     map: &'a Map<String, Value>,
 }
 
 impl<'a> Keys<'a> {
-    /// Refuses `map` when it has a key that `schema` does not know.
+    /// Rejects `map` if it has a key that is not in `schema`.
     pub(crate) fn check(schema: &Schema, map: &'a Map<String, Value>) -> Result<Self, DriverError> {
         Self::check_within(schema, map, String::new())
     }
@@ -57,7 +61,7 @@ impl<'a> Keys<'a> {
         self.map.get(key).filter(|value| !is_unset(value))
     }
 
-    /// An error about one of the keys.
+    /// Builds an invalid-value error for `key`.
     pub(crate) fn invalid(&self, key: &str, why: impl Into<String>) -> DriverError {
         DriverError::InvalidValue {
             driver: self.driver,
@@ -66,12 +70,12 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// A string; numbers and booleans are taken as they are written.
+    /// Reads a string. Numbers and booleans are converted to strings.
     pub(crate) fn text(&self, key: &str) -> Result<Option<String>, DriverError> {
         self.value(key).map(|value| self.as_text(key, value)).transpose()
     }
 
-    /// A string that must be there and not be empty.
+    /// Reads a required, non-empty string.
     pub(crate) fn required(&self, key: &str) -> Result<String, DriverError> {
         self.text(key)?.filter(|text| !text.is_empty()).ok_or_else(|| DriverError::MissingKey {
             driver: self.driver,
@@ -79,7 +83,7 @@ impl<'a> Keys<'a> {
         })
     }
 
-    /// A list of strings; a single string is a list of one.
+    /// Reads a list of strings. A single string is treated as a one-element list.
     pub(crate) fn texts(&self, key: &str) -> Result<Vec<String>, DriverError> {
         match self.value(key) {
             None => Ok(Vec::new()),
@@ -88,7 +92,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// `true` when set to true.
+    /// Reads a boolean that defaults to `false`.
     pub(crate) fn flag(&self, key: &str) -> Result<bool, DriverError> {
         match self.value(key) {
             None => Ok(false),
@@ -99,7 +103,6 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// A whole number.
     pub(crate) fn integer(&self, key: &str) -> Result<Option<i64>, DriverError> {
         let parsed = match self.value(key) {
             None => return Ok(None),
@@ -110,7 +113,7 @@ impl<'a> Keys<'a> {
         parsed.map(Some).ok_or_else(|| self.invalid(key, "must be a whole number"))
     }
 
-    /// A whole number that is not negative.
+    /// Reads a non-negative integer.
     pub(crate) fn natural(&self, key: &str) -> Result<Option<u64>, DriverError> {
         self.integer(key)?
             .map(|number| {
@@ -119,7 +122,8 @@ impl<'a> Keys<'a> {
             .transpose()
     }
 
-    /// Milliseconds, from Go's notation with one unit (`1h`, `5m`, `10s`, `250ms`) or from nanoseconds as a number.
+    /// Reads a duration in milliseconds. Accepts Go syntax with a single unit (`1h`, `5m`, `10s`,
+    /// `250ms`) or an integer number of nanoseconds.
     pub(crate) fn duration_ms(&self, key: &str) -> Result<Option<u64>, DriverError> {
         let Some(text) = self.text(key)? else { return Ok(None) };
         if let Ok(nanos) = text.parse::<u64>() {
@@ -131,16 +135,16 @@ impl<'a> Keys<'a> {
             "s" => 1.0,
             "m" => 60.0,
             "h" => 3600.0,
-            _ => return Err(self.invalid(key, "must be a duration, as 10s")),
+            _ => return Err(self.invalid(key, "must be a duration such as 10s")),
         };
         let number: f64 =
-            digits.parse().map_err(|_| self.invalid(key, "must be a duration, as 10s"))?;
+            digits.parse().map_err(|_| self.invalid(key, "must be a duration such as 10s"))?;
         let duration = std::time::Duration::try_from_secs_f64(number * seconds)
             .map_err(|_| self.invalid(key, "is out of range"))?;
         Ok(Some(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
 
-    /// A map of strings, written as a block, as several, or as an object.
+    /// Reads a string map, written as one or more blocks or as an object.
     pub(crate) fn pairs(&self, key: &str) -> Result<BTreeMap<String, String>, DriverError> {
         let mut pairs = BTreeMap::new();
         for map in self.maps(key)? {
@@ -151,7 +155,7 @@ impl<'a> Keys<'a> {
         Ok(pairs)
     }
 
-    /// The blocks of one name, each checked against `schema`.
+    /// Reads the nested blocks named `key` and checks each against `schema`.
     pub(crate) fn blocks(&self, key: &str, schema: &Schema) -> Result<Vec<Keys<'a>>, DriverError> {
         self.maps(key)?
             .into_iter()
@@ -186,7 +190,7 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// Nomad: a key written with an empty value is as if it were not written.
+/// As in Nomad, a null or empty-list value counts as unset.
 fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -218,7 +222,8 @@ mod tests {
         let error = Keys::check(&SCHEMA, &map).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "driver `raw_exec`: config has no key `comand`; known keys: command, args, pids, labels, mount, init"
+            "driver `raw_exec`: unknown config key `comand`; known keys: command, args, pids, \
+             labels, mount, init"
         );
     }
 

@@ -1,7 +1,9 @@
-//! ◆ Everything a driver is told about one task: all choices made, plain data, no look-ups left to do.
+//! Fully resolved inputs for starting a task.
 //!
-//! The client fills it; the driver writes it into the task's state directory, where the shim reads it and
-//! where it stays until the task is destroyed.
+//! The client builds a `TaskContext`. The driver writes it to the task's state directory, where the
+//! shim reads it and where it stays until the task is destroyed.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,67 +11,68 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// One task, ready to be started.
+/// Inputs for starting one task.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TaskContext {
-    /// The allocation the task belongs to.
     pub alloc_id: String,
-    /// The task's name in its group.
+    /// Task name, unique within its group.
     pub task: String,
-    /// The whole environment, interpolated. Images add what is missing here.
+    /// Interpolated environment. Takes precedence over the image's variables.
     pub env: BTreeMap<String, String>,
-    /// `user` of the jobspec: a name, a number, or `user:group`. `None` is the driver's default.
+    /// The jobspec `user`: a name, a uid or `user:group`. `None` selects the driver's default.
     pub user: Option<String>,
-    /// Where the task's files are, as the host sees them.
+    /// Host paths of the task's directories.
     pub dirs: TaskDirs,
-    /// What is kept of the task's output.
+    /// Log rotation settings.
     pub logs: LogPolicy,
-    /// What the task may use.
+    /// Resource limits.
     pub resources: Resources,
-    /// A network namespace to join, as a path. `None` is the host's.
+    /// Path of the network namespace to join. `None` means the host network.
     pub netns: Option<PathBuf>,
-    /// The name the task sees as its host's, where the driver gives it one of its own.
+    /// Hostname, for drivers that give the task its own UTS namespace.
     pub hostname: Option<String>,
-    /// Files shown as /etc/hosts and /etc/resolv.conf to tasks with a root of their own.
+    /// Files mounted at `/etc/hosts` and `/etc/resolv.conf` in tasks that have their own root.
     pub etc: EtcFiles,
-    /// Further mounts, such as volumes.
+    /// Additional mounts, such as volumes.
     pub mounts: Vec<Mount>,
-    /// Device nodes given to the task.
+    /// Device nodes exposed to the task.
     pub devices: Vec<Device>,
-    /// The unpacked image, for drivers that run one.
+    /// The unpacked image, for drivers that use one.
     pub image: Option<ImageRoot>,
-    /// The cgroup under which the task's own is made, as `/stead.slice`.
+    /// Parent of the task's cgroup, such as `/stead.slice`.
     pub cgroup_parent: String,
 }
 
-/// Directories of one task on the host.
+/// Host paths of a task's directories.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TaskDirs {
-    /// `<alloc>/<task>`, where a task without a root of its own starts.
+    /// `<alloc>/<task>`. Working directory of tasks without their own root.
     pub task: PathBuf,
-    /// `<alloc>/alloc`, shared by the tasks of the group; `/alloc` inside.
+    /// `<alloc>/alloc`, shared by the tasks of the group. Mounted at `/alloc`.
     pub shared: PathBuf,
-    /// `<alloc>/<task>/local`; `/local` inside.
+    /// `<alloc>/<task>/local`. Mounted at `/local`.
     pub local: PathBuf,
-    /// `<alloc>/<task>/secrets`; `/secrets` inside.
+    /// `<alloc>/<task>/secrets`. Mounted at `/secrets`.
     pub secrets: PathBuf,
-    /// Where the rotated output goes.
+    /// Directory of the rotated log files.
     pub logs: PathBuf,
-    /// For what holds the task's secrets while it runs: in memory if that can be had, and out of the task's reach, for
-    /// root obeys what is written there. Need not exist.
+    /// Holds the driver's secret data while the task runs, on tmpfs if possible. The task must not
+    /// be able to write here, because the shim trusts the contents and runs as root. The directory
+    /// need not exist.
     pub private: PathBuf,
-    /// The driver's own, for this task alone; made by `start`, removed by `destroy`. Only root reads it.
+    /// The driver's state directory for this task. Created by `start`, removed by `destroy`, and
+    /// readable only by root.
     pub state: PathBuf,
 }
 
 /// Nomad's `logs` block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPolicy {
-    /// Files kept of each stream.
+    /// Number of files retained per stream.
     pub max_files: u32,
-    /// Size at which a file is full.
+    /// Size in MiB at which a file is rotated.
     pub max_file_size_mb: u32,
-    /// Output is thrown away.
+    /// Discards all output.
     pub disabled: bool,
 }
 
@@ -79,92 +82,90 @@ impl Default for LogPolicy {
     }
 }
 
-/// Nomad's `resources`, as the kernel needs them.
+/// Nomad's `resources` block, converted for cgroups.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Relative weight: the task's MHz.
+    /// Relative CPU weight: the task's `cpu` in MHz.
     pub cpu_shares: u64,
-    /// The task's part of all cores of the node, 0 to 1. What a hard CPU limit is made of.
+    /// The task's fraction of the node's total CPU, from 0 to 1. Used to compute a hard CPU limit.
     pub cpu_fraction: f64,
-    /// Reserved cores as a list (`0-2,5`).
+    /// Reserved cores in cpuset list format (`0-2,5`).
     pub cores: Option<String>,
-    /// Memory in MiB. Also the limit when `memory_max_mb` is not set. 0 is no limit.
+    /// Reserved memory in MiB. Also the limit when `memory_max_mb` is unset. 0 means unlimited.
     pub memory_mb: u64,
-    /// The limit in MiB when the task may use more than it reserved.
+    /// Memory limit in MiB when oversubscription is used.
     pub memory_max_mb: Option<u64>,
-    /// How many processes and threads the task may have.
+    /// Maximum number of processes and threads.
     pub pids_limit: Option<u64>,
 }
 
 impl Resources {
     const MIB: u64 = 1024 * 1024;
 
-    /// Bytes above which the kernel kills. `None` is no limit.
+    /// Returns the hard memory limit in bytes, or `None` if unlimited.
     pub fn memory_limit(&self) -> Option<u64> {
         let mib = self.memory_max_mb.unwrap_or(self.memory_mb).max(self.memory_mb);
         (mib > 0).then(|| mib.saturating_mul(Self::MIB))
     }
 
-    /// Bytes the kernel tries to leave to the task when that is less than its limit.
+    /// Returns the soft memory reservation in bytes, if it is below the hard limit.
     pub fn memory_reservation(&self) -> Option<u64> {
         let reserved = self.memory_mb.saturating_mul(Self::MIB);
         self.memory_limit().filter(|limit| reserved > 0 && reserved < *limit).map(|_| reserved)
     }
 }
 
-/// Files of the group's network, as the host sees them.
+/// Host paths of the `/etc` files generated for the group's network.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct EtcFiles {
-    /// Shown as /etc/hosts.
+    /// Mounted at `/etc/hosts`.
     pub hosts: Option<PathBuf>,
-    /// Shown as /etc/resolv.conf.
+    /// Mounted at `/etc/resolv.conf`.
     pub resolv_conf: Option<PathBuf>,
-    /// The host's address in the group's network; none where that is the host's own.
+    /// The host's address on the group's network. `None` with host networking.
     #[serde(default)]
     pub gateway: Option<IpAddr>,
 }
 
-/// A host path shown inside the task.
+/// A bind mount of a host path into the task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// On the host.
+    /// Host path.
     pub source: PathBuf,
-    /// Inside, absolute.
+    /// Absolute path inside the task.
     pub target: PathBuf,
-    /// The task may not write through it.
     pub read_only: bool,
-    /// What the host mounts below the source later is seen, too.
+    /// Propagates later host mounts under `source` into the task.
     #[serde(default)]
     pub follows_host: bool,
 }
 
-/// A device node of the host shown inside the task.
+/// A host device node exposed to the task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
-    /// On the host.
     pub host_path: PathBuf,
-    /// Inside, absolute.
+    /// Absolute path inside the task.
     pub container_path: PathBuf,
     /// Any of `r`, `w`, `m`.
     pub permissions: String,
 }
 
-/// An unpacked image: directories to lay over each other, and what its author wants run.
+/// An unpacked image: its overlay layers and its runtime configuration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ImageRoot {
-    /// Layer directories, the lowest (base) first.
+    /// Layer directories, base layer first.
     pub layers: Vec<PathBuf>,
-    /// `KEY=value`.
+    /// `KEY=value` entries.
     pub env: Vec<String>,
-    /// Runs when the task names no command; the command's first words otherwise.
+    /// Program and leading arguments. The task's `command` and `args`, or `cmd`, are appended.
     pub entrypoint: Vec<String>,
     /// Default arguments.
     pub cmd: Vec<String>,
     /// `user`, `uid`, `user:group` or empty.
     pub user: String,
-    /// Empty is `/`.
+    /// Working directory. Empty means `/`.
     pub work_dir: String,
-    /// As `SIGQUIT` or `3`; `None` is SIGTERM.
+    /// Signal name or number, such as `SIGQUIT` or `3`. `None` means SIGTERM.
     pub stop_signal: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! ◇ What can go wrong between a task and the kernel.
+//! Driver error type, and helpers that format the shim's failure reasons.
 
 use std::error::Error;
 use std::io;
@@ -6,42 +6,45 @@ use std::path::PathBuf;
 
 use stead_sys::error::Kind;
 
-/// Why a driver could not do what it was asked.
+/// Error from a driver operation.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// No driver of that name is built in or enabled.
+    /// The driver does not exist or is disabled.
     #[error("driver `{name}` is not available on this node; available: {known}")]
     UnknownDriver { name: String, known: String },
-    /// The task's `config` has a key that the driver does not have.
-    #[error("driver `{driver}`: config has no key `{key}`; known keys: {known}")]
+    /// The task's `config` has an unknown key.
+    #[error("driver `{driver}`: unknown config key `{key}`; known keys: {known}")]
     UnknownKey { driver: &'static str, key: String, known: String },
-    /// The task's `config` has a key of Nomad's that this driver does not act on.
+    /// The task's `config` has a Nomad key that this driver does not support.
     #[error("driver `{driver}`: config key `{key}` is not supported: {why}")]
     Unsupported { driver: &'static str, key: String, why: &'static str },
     /// A required key is missing.
-    #[error("driver `{driver}`: config needs `{key}`")]
+    #[error("driver `{driver}`: missing required config key `{key}`")]
     MissingKey { driver: &'static str, key: String },
-    /// A key has a value of the wrong kind.
+    /// A key has an invalid value.
     #[error("driver `{driver}`: config key `{key}`: {why}")]
     InvalidValue { driver: &'static str, key: String, why: String },
-    /// The node's owner has not allowed this.
+    /// The node's plugin configuration forbids this setting.
     #[error(
-        "driver `{driver}`: `{what}` is not allowed on this node; its owner may set `{setting}` in the agent's `plugin \"{driver}\"`"
+        "driver `{driver}`: `{what}` is not allowed on this node; hint: set `{setting}` in \
+         the agent's `plugin \"{driver}\"` block"
     )]
     NotAllowed { driver: &'static str, what: String, setting: &'static str },
-    /// Tasks of this driver may not be this user of the host.
+    /// The task's user is on the node's denylist.
     #[error(
-        "driver `{driver}`: a task may not be `{user}` on this node; its owner may change that: `client {{ options {{ \"user.denylist\" = \"\" }} }}`"
+        "driver `{driver}`: running as user `{user}` is not allowed on this node; hint: \
+         change the agent's denylist, for example `client {{ options {{ \"user.denylist\" = \
+         \"\" }} }}`"
     )]
     DeniedUser { driver: &'static str, user: String },
-    /// Plan and driver, or handle and driver, do not belong together.
-    #[error("driver `{driver}`: asked to run a plan that is not its own")]
+    /// The plan or handle belongs to a different driver.
+    #[error("driver `{driver}`: cannot run a plan created by another driver")]
     ForeignPlan { driver: &'static str },
-    /// The task needs an image and was given none.
+    /// The task needs an image but its context has none.
     #[error("task {task}: no image was prepared")]
     NoImage { task: String },
-    /// A file of the task's state directory could not be read or written.
-    #[error("task {task}: {doing} `{}`", path.display())]
+    /// Accessing the task's state directory failed.
+    #[error("task {task}: failed to {doing} `{}`", path.display())]
     State {
         task: String,
         doing: &'static str,
@@ -49,40 +52,40 @@ pub enum DriverError {
         #[source]
         source: io::Error,
     },
-    /// The shim could not be run.
-    #[error("task {task}: run its shim")]
+    /// Spawning the shim failed.
+    #[error("task {task}: failed to run the shim")]
     Spawn {
         task: String,
         #[source]
         source: io::Error,
     },
-    /// The shim said why the task did not start.
+    /// The shim reported a start failure.
     #[error("task {task}: {reason}")]
     Start { task: String, reason: String },
     /// The task is not running.
     #[error("task {task} is not running")]
     NotRunning { task: String },
     /// A signal could not be delivered.
-    #[error("task {task}: signal {signal}")]
+    #[error("task {task}: failed to send signal {signal}")]
     Signal {
         task: String,
         signal: i32,
         #[source]
         source: io::Error,
     },
-    /// The task's processes could not be killed, counted or removed.
-    #[error("task {task}: {doing}")]
+    /// An operation on the task's cgroup failed.
+    #[error("task {task}: failed to {doing}")]
     Cgroup {
         task: String,
         doing: &'static str,
         #[source]
         source: io::Error,
     },
-    /// A command inside the task could not be run.
-    #[error("task {task}: exec `{command}`: {reason}")]
+    /// Starting a command inside the task failed.
+    #[error("task {task}: failed to exec `{command}`: {reason}")]
     Exec { task: String, command: String, reason: String },
-    /// The session's other end is gone.
-    #[error("task {task}: exec session")]
+    /// The connection to the exec helper failed.
+    #[error("task {task}: exec session failed")]
     Session {
         task: String,
         #[source]
@@ -91,7 +94,7 @@ pub enum DriverError {
 }
 
 impl DriverError {
-    /// What the error means to the one who asked.
+    /// Returns the error class to report to the caller.
     pub fn kind(&self) -> Kind {
         match self {
             Self::UnknownDriver { .. } => Kind::NotFound,
@@ -112,7 +115,7 @@ impl DriverError {
         }
     }
 
-    /// Whether starting the same task again may help. What the job says wrongly, stays wrong.
+    /// Returns whether retrying the start can succeed. Configuration errors are permanent.
     pub fn is_recoverable(&self) -> bool {
         match self {
             Self::UnknownDriver { .. }
@@ -136,12 +139,13 @@ impl DriverError {
     }
 }
 
-/// The error and its causes, for a record that outlives the process that met it.
+/// Formats an error and its causes as one string, for storing or sending to another process.
 pub(crate) fn told(error: &(dyn Error + 'static)) -> String {
     stead_sys::error::chain(error)
 }
 
-/// Makes an error the reason that a shim reports: what it was to do, and why that failed.
+/// Returns a closure that formats an I/O error as the shim's failure reason. `action` is a verb
+/// phrase.
 pub(crate) fn failed_to(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> String {
-    move |error| format!("{what}: {error}")
+    move |error| format!("failed to {what}: {error}")
 }

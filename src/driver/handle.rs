@@ -1,14 +1,14 @@
-//! ◇ A started task as the agent holds it: its end, its signals, its numbers, its removal.
+//! The agent's handle to a started task: wait, signal, stats and destroy.
 //!
-//! What `wait` goes through, after a start or after [`recover`]:
+//! Steps of `wait`, after a start or after [`recover`]:
 //!
 //! ```text
-//!            ┌───────────────── shim ended ◄──────────────┐
-//!            ▼                                            │
-//!   exit.json there? ──yes──► Ended                       │
-//!            │no                                          │
-//!            ├─ booted since, or never ran ──► Lost       │
-//!            └─ task's process known ──► adopt: a new shim┘
+//!            ┌───────────────── shim exited ◄────────────────┐
+//!            ▼                                               │
+//!   exit.json exists? ──yes──► exited                        │
+//!            │no                                             │
+//!            ├─ host rebooted, or never started ──► lost     │
+//!            └─ task process known ──► adopt with a new shim ┘
 //! ```
 
 use std::io;
@@ -33,21 +33,21 @@ use super::shim::state_files::{Records, Report, Running, Task, Workload};
 use super::shim::streams;
 use super::{DriverError, TaskStats, mock};
 
-/// When something is tried again that the machine had no means for.
+/// Delay before retrying an operation that failed for lack of host resources.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// How a task ended.
+/// Exit status of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitResult {
-    /// As a shell tells it: 128 and the signal's number for a task that a signal ended.
+    /// Exit code. As in a shell, it is 128 plus the signal number if a signal killed the task.
     pub exit_code: i32,
-    /// The signal that ended it, or 0.
+    /// Signal that killed the task, or 0.
     pub signal: i32,
-    /// The kernel killed in it for want of memory.
+    /// The task failed and the OOM killer killed one of its processes.
     pub oom_killed: bool,
-    /// Why the code above is not the task's own, when it is not.
+    /// Set when the real exit status is unavailable, with the reason.
     pub err: Option<String>,
-    /// Unix nanoseconds.
+    /// Exit time, in Unix nanoseconds.
     pub finished_at: i64,
 }
 
@@ -60,12 +60,14 @@ impl ExitResult {
                 1,
                 0,
                 Some(
-                    "exit status unknown: the task ended while its shim and the agent were away"
+                    "exit status unknown: the task exited while neither its shim nor the \
+                     agent was running"
                         .into(),
                 ),
             ),
         };
-        // A task that lost a child to the OOM killer and still succeeded was not killed.
+        // A task that succeeds despite losing a child to the OOM killer does not count as
+        // OOM-killed.
         Self { exit_code, signal, oom_killed: oom_kills > 0 && exit_code != 0, err, finished_at }
     }
 
@@ -74,13 +76,12 @@ impl ExitResult {
         Self { exit_code: 1, signal: 0, oom_killed: false, err: Some(why.to_owned()), finished_at }
     }
 
-    /// Whether the task succeeded.
     pub fn is_successful(&self) -> bool {
         self.exit_code == 0 && self.signal == 0 && self.err.is_none()
     }
 }
 
-/// Where to find a task again. Known before it is started.
+/// Persistent reference to a task, used for recovery. Available before the task starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredHandle {
     pub driver: String,
@@ -91,7 +92,7 @@ pub struct StoredHandle {
     pub cgroup_parent: String,
 }
 
-/// A task that was started. Cheap to clone; dropping it changes nothing for the task.
+/// Handle to a started task. Cheap to clone. Dropping it does not affect the task.
 #[derive(Debug, Clone)]
 pub struct TaskHandle(Inner);
 
@@ -106,16 +107,17 @@ struct ShimTask {
     stored: StoredHandle,
     records: Records,
     program: Program,
-    /// As last recorded. `None` when the task never ran.
+    /// Contents of `run.json` when the handle was created. `None` if the task never started.
     running: Option<Running>,
-    /// `None` when it is gone.
+    /// `None` if the process no longer exists.
     process: Option<Process>,
-    /// Keeps the last output of a task that dies together with its shim.
-    #[expect(dead_code, reason = "held, not used")]
+    /// Holds the output pipes open, so that buffered output survives if the task and its shim both
+    /// die.
+    #[expect(dead_code, reason = "held only to keep the pipes open")]
     output: Vec<OwnedFd>,
-    /// Held by whoever waits for it.
+    /// Locked by the caller that is waiting for the shim.
     shim: tokio::sync::Mutex<Option<Process>>,
-    /// How it ended: known also when its records are removed.
+    /// Cached exit status. Remains available after the state files are removed.
     exit: OnceCell<ExitResult>,
 }
 
@@ -124,7 +126,7 @@ impl TaskHandle {
         Self(Inner::Mock(task))
     }
 
-    /// Where to find it again.
+    /// Returns the persistent reference needed to recover this task.
     pub fn stored(&self) -> StoredHandle {
         match &self.0 {
             Inner::Shim(task) => task.stored.clone(),
@@ -132,7 +134,7 @@ impl TaskHandle {
         }
     }
 
-    /// The task's first process, when it has one.
+    /// Returns the task's main process, if it has one.
     pub fn process(&self) -> Option<ProcessId> {
         match &self.0 {
             Inner::Shim(task) => task.running.as_ref().map(|running| running.task),
@@ -140,7 +142,7 @@ impl TaskHandle {
         }
     }
 
-    /// When it started, Unix nanoseconds.
+    /// Returns the start time, in Unix nanoseconds.
     pub fn started_at(&self) -> Option<i64> {
         match &self.0 {
             Inner::Shim(task) => task.running.as_ref().map(|running| running.started_at),
@@ -148,7 +150,7 @@ impl TaskHandle {
         }
     }
 
-    /// Waits until the task has ended. May be called again, and by several at once.
+    /// Waits for the task to exit. Can be called repeatedly and concurrently.
     pub async fn wait(&self) -> ExitResult {
         match &self.0 {
             Inner::Shim(task) => task.wait().await,
@@ -156,7 +158,7 @@ impl TaskHandle {
         }
     }
 
-    /// Sends a signal to the task's first process.
+    /// Sends a signal to the task's main process.
     pub fn signal(&self, signal: i32) -> Result<(), DriverError> {
         match &self.0 {
             Inner::Shim(task) => task.signal(signal),
@@ -164,7 +166,8 @@ impl TaskHandle {
         }
     }
 
-    /// Has the task killed if it still runs after `time`, whether an agent is there by then or not.
+    /// Makes the shim kill the task if it is still running after `time`, even if the agent has
+    /// stopped by then.
     pub fn kill_after(&self, time: Duration) -> Result<(), DriverError> {
         let Inner::Shim(task) = &self.0 else { return Ok(()) };
         task.kill_after(time).map_err(|source| {
@@ -173,7 +176,8 @@ impl TaskHandle {
         })
     }
 
-    /// Kills every process of the task. Returns when they are gone; [`Self::wait`] tells the rest.
+    /// Kills all processes of the task and waits until they are gone. Use [`Self::wait`] for the
+    /// exit status.
     pub async fn kill(&self) -> Result<(), DriverError> {
         match &self.0 {
             Inner::Shim(task) => task.kill().await,
@@ -184,23 +188,24 @@ impl TaskHandle {
         }
     }
 
-    /// Runs a command inside the task. Returns when it runs.
+    /// Runs a command inside the task. Returns once the command has started.
     pub async fn exec(&self, request: &ExecRequest) -> Result<ExecSession, DriverError> {
         match &self.0 {
             Inner::Shim(task) => {
-                // Its process is moved into the task's cgroup as soon as it is there.
+                // The exec process is about to be moved into the task's cgroup.
                 drop(tokio::task::spawn_blocking(cgroup::expect_moves));
                 session::exec(&task.program, &task.stored.task, &task.stored.state, request).await
             }
             Inner::Mock(task) => Err(DriverError::Exec {
                 task: task.stored().task,
                 command: request.command.join(" "),
-                reason: "a pretended task has nothing to run it in".to_owned(),
+                reason: "mock tasks do not support exec".to_owned(),
             }),
         }
     }
 
-    /// Forgets how the task ended: whoever finds it again takes it for one that ended with the machine.
+    /// Deletes the recorded exit status, so that recovery treats the task as interrupted by a host
+    /// shutdown.
     pub fn forget_end(&self) {
         match &self.0 {
             Inner::Shim(task) => task.records.forget_exited(),
@@ -208,7 +213,7 @@ impl TaskHandle {
         }
     }
 
-    /// What the task uses.
+    /// Returns the task's resource usage.
     pub fn stats(&self) -> Result<TaskStats, DriverError> {
         match &self.0 {
             Inner::Shim(task) => Ok(stats::read(&task.cgroup()?)),
@@ -216,8 +221,8 @@ impl TaskHandle {
         }
     }
 
-    /// Kills the task if it runs and removes everything of it: processes, cgroup, mounts, state directory.
-    /// Its logs stay. May be repeated.
+    /// Kills the task and removes its cgroup, mounts and state directory. Logs are retained.
+    /// Idempotent.
     pub async fn destroy(&self) -> Result<(), DriverError> {
         match &self.0 {
             Inner::Shim(task) => task.destroy().await,
@@ -269,7 +274,7 @@ pub(crate) async fn start(
             Err(DriverError::Start { task: name, reason })
         }
         Err(source) => {
-            // Whatever the shim made before it died without a word.
+            // Clean up anything the shim created before it died without reporting.
             let task = found(program, stored, None).await;
             drop(task.destroy().await);
             Err(DriverError::Spawn { task: name, source })
@@ -279,14 +284,14 @@ pub(crate) async fn start(
 
 pub(crate) async fn recover(program: &Program, stored: StoredHandle) -> TaskHandle {
     let records = Records::at(&stored.state);
-    // An agent that died while it started the task leaves a shim that is about to write its record.
+    // If the previous agent died during the start, the shim may be about to write `run.json`.
     for _ in 0..500 {
         if records.running().is_ok() || !records.has_shim() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    // A record that is missing, or that a power cut left empty, tells the same: nothing runs.
+    // A missing file and one left empty by a power failure both mean that nothing is running.
     let running = with_descriptors(|| records.running()).await.ok();
     TaskHandle(Inner::Shim(Arc::new(found(program, stored, running).await)))
 }
@@ -309,7 +314,8 @@ async fn found(program: &Program, stored: StoredHandle, running: Option<Running>
     }
 }
 
-/// Tries until descriptors can be had. Want of them tells nothing of a task, and must not be taken for its end.
+/// Retries `attempt` while it fails for lack of file descriptors. Such a failure must not be
+/// mistaken for the task having exited.
 async fn with_descriptors<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let mut is_told = false;
     loop {
@@ -318,7 +324,8 @@ async fn with_descriptors<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<
                 if !std::mem::replace(&mut is_told, true) {
                     tracing::warn!(
                         %error,
-                        "a task is not looked after until the agent may open files: raise `LimitNOFILE` of its unit and restart it"
+                        "cannot monitor task: out of file descriptors; hint: raise \
+                         `LimitNOFILE` in the agent's unit and restart the agent"
                     );
                 }
             }
@@ -328,7 +335,7 @@ async fn with_descriptors<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<
     }
 }
 
-/// The process, unless it is gone.
+/// Opens the process. Returns `None` if it no longer exists.
 async fn open(id: ProcessId) -> Option<Process> {
     with_descriptors(|| Process::open(id)).await.ok().flatten()
 }
@@ -347,11 +354,12 @@ async fn remove_dir(stored: StoredHandle) -> Result<(), DriverError> {
     })
 }
 
-/// Waits for a process's end and takes it away if it is a child of ours.
-#[expect(unsafe_code, reason = "registering a descriptor with the runtime trusts its owner")]
+/// Waits for a process to exit, and reaps it if it is a child of this process.
+#[expect(unsafe_code, reason = "`AsyncFd` registration requires the descriptor to stay open")]
 async fn ended(process: &Process) {
     let Ok(fd) = with_descriptors(|| process.try_clone_fd()).await else { return };
-    // SAFETY: the `OwnedFd` goes into the registration, so it is open as long as that lives.
+    // SAFETY: the `AsyncFd` owns the `OwnedFd`, so the descriptor stays open while it is
+    // registered.
     let fd = unsafe { AsyncFd::register_with_interest(fd, tokio::io::Interest::READABLE) };
     if let Ok(fd) = fd {
         drop(fd.readable().await);
@@ -360,12 +368,12 @@ async fn ended(process: &Process) {
 }
 
 impl ShimTask {
-    /// Shims that die one after the other are not replaced for ever.
+    /// Maximum number of times a dead shim is replaced.
     const ADOPTIONS: u32 = 5;
 
     fn cgroup(&self) -> Result<Cgroup, DriverError> {
         Cgroup::of(&self.stored.cgroup_parent, &self.stored.alloc_id, &self.stored.task)
-            .map_err(|source| self.cgroup_error("find its cgroup", source))
+            .map_err(|source| self.cgroup_error("locate the cgroup", source))
     }
 
     fn cgroup_error(&self, doing: &'static str, source: io::Error) -> DriverError {
@@ -385,7 +393,8 @@ impl ShimTask {
                 *shim = None;
             }
             if let Ok(exited) = with_descriptors(|| self.records.exited()).await {
-                // Not before: until here the zombie kept the exit status for a shim that adopts it.
+                // Reap only now: until `exit.json` exists, the zombie holds the exit status for an
+                // adopting shim.
                 if let Some(task) = &self.process {
                     task.reap();
                 }
@@ -394,11 +403,11 @@ impl ShimTask {
             match &self.running {
                 None => {
                     return ExitResult::lost(
-                        "the task was never started: the agent ended before it",
+                        "the task was never started: the agent stopped first",
                     );
                 }
                 Some(running) if is_another_boot(&running.boot_id) => {
-                    return ExitResult::lost("the machine was restarted while the task ran");
+                    return ExitResult::lost("the host rebooted while the task was running");
                 }
                 Some(_) => {}
             }
@@ -414,7 +423,7 @@ impl ShimTask {
                 }
             }
         }
-        ExitResult::lost(&format!("its shims keep dying: {why}"))
+        ExitResult::lost(&format!("the task's shim failed repeatedly: {why}"))
     }
 
     fn signal(&self, signal: i32) -> Result<(), DriverError> {
@@ -430,20 +439,21 @@ impl ShimTask {
 
     fn kill_after(&self, time: Duration) -> io::Result<()> {
         self.records.write_deadline(clock::uptime().saturating_add(time))?;
-        // The one signal that a shim waits for, also one of an older binary. One that comes later reads it by itself.
+        // SIGCHLD is the only signal that shims wait for, including those of older versions. A shim
+        // that starts later reads the deadline at startup.
         let shim = Process::open(self.records.running()?.shim)?;
         shim.map_or(Ok(()), |shim| shim.signal(libc::SIGCHLD))
     }
 
     async fn kill(&self) -> Result<(), DriverError> {
         if let Some(process) = &self.process {
-            // A container's first process takes all others of its pid namespace with it.
+            // Killing a container's init process kills everything in its PID namespace.
             drop(process.signal(libc::SIGKILL));
         }
         let cgroup = self.cgroup()?;
         let killed = blocking(move || cgroup.kill())
             .await
-            .map_err(|source| self.cgroup_error("kill its processes", source));
+            .map_err(|source| self.cgroup_error("kill the processes", source));
         if let Some(process) = &self.process {
             process.reap_orphans_beside();
         }
@@ -454,7 +464,7 @@ impl ShimTask {
         const GRACE: Duration = Duration::from_secs(10);
         let killed = self.kill().await;
         if tokio::time::timeout(GRACE, self.wait()).await.is_err() {
-            // The shim cannot finish. What it would have removed is removed below.
+            // The shim is stuck. Kill it and do its cleanup below.
             let running =
                 self.records.running().ok().filter(|running| !is_another_boot(&running.boot_id));
             let shim = running.and_then(|running| Process::open(running.shim).ok().flatten());
@@ -466,7 +476,7 @@ impl ShimTask {
         let cgroup = self.cgroup()?;
         let removed = blocking(move || cgroup.remove())
             .await
-            .map_err(|source| self.cgroup_error("remove its cgroup", source));
+            .map_err(|source| self.cgroup_error("remove the cgroup", source));
         remove_dir(self.stored.clone()).await?;
         killed.and(removed)
     }

@@ -1,21 +1,21 @@
-//! ◇ How a task is started, watched and stopped: `container` (alias `docker`), `exec`, `raw_exec`, `mock_driver`.
+//! Task drivers: `container` (alias `docker`), `exec`, `raw_exec` and `mock_driver`.
 //!
 //! ```text
-//!            plan ◆                start                        wait, signal, kill, exec, stats
+//!            plan                  start                        wait, signal, kill, exec, stats
 //! config map ──────► Plan ─┬─► shim process ──► TaskHandle ◄──────────────────────────── client
 //!                          │        │  ▲                │
-//!          TaskContext ────┘        ▼  │ adopt          └─ destroy: nothing is left
+//!          TaskContext ────┘        ▼  │ adopt          └─ destroy: removes all task state
 //!                         task.json, run.json, exit.json in the task's state directory
 //! ```
 //!
-//! The agent never runs a task as its own child and never calls libcontainer (see [`shim`] for why). Each task
-//! has a shim: this same binary, run as a single-threaded process that starts the task, writes its output,
-//! waits for it and records how it ended. The agent watches the shim through a pidfd and may be killed,
-//! upgraded or absent at any time; [`Driver::recover`] finds the task again from its state directory.
+//! The agent never runs a task as its own child and never calls libcontainer (see [`shim`] for the
+//! reasons). Each task has a shim: this same binary, run as a single-threaded process that starts
+//! the task, writes its logs, waits for it and records its exit status. The agent watches the shim
+//! through a pidfd and can be killed, upgraded or stopped at any time. [`Driver::recover`]
+//! reattaches to a task from its state directory.
 //!
-//! This room does not pull images, make networks or volumes, restart tasks or decide when to stop them: the
-//! client does, and hands over a [`TaskContext`] with all choices made. It names no other room but `logs`,
-//! whose writer the shim uses.
+//! This crate does not pull images, create networks or volumes, restart tasks or decide when to
+//! stop them. The client does that and passes in a fully resolved [`TaskContext`].
 
 mod cgroup;
 mod config;
@@ -53,52 +53,53 @@ pub use self::process::{ProcessId, become_subreaper};
 pub use self::session::{ExecEvent, ExecInput, ExecOutput, ExecRequest, ExecSession, TerminalSize};
 use self::shim::launch::Program;
 
-/// The numbers of `user[:group]` of this host, given by name or number; none for an empty text.
+/// Resolves `user[:group]` (names or IDs) to a uid and gid on this host. Returns `None` if the
+/// string is empty or a name is unknown.
 pub fn owner(user: &str) -> Option<Owner> {
     if user.is_empty() {
         return None;
     }
     let known = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    // As at the start of a task.
+    // Same resolution as when a task starts.
     let identity = users::resolve(user, &known("/etc/passwd"), &known("/etc/group")).ok()?;
     Some((identity.uid, identity.gid))
 }
 
-/// The number of the user in `user[:group]`.
+/// Resolves the user in `user[:group]` to a uid on this host.
 pub fn uid(user: &str) -> Option<u32> {
     owner(user).map(|(uid, _)| uid)
 }
 
-/// The number of a group of this host, given by name or number.
+/// Resolves a group name or ID to a gid on this host.
 pub fn gid(group: &str) -> Option<u32> {
     let known = std::fs::read_to_string("/etc/group").unwrap_or_default();
     users::group_number(group, &known).ok()
 }
 
-/// What the node's owner allows, and where things are.
+/// Driver configuration from the agent's `plugin` blocks.
 #[derive(Debug, Clone)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent switches, as in Nomad's plugin blocks"
 )]
 pub struct Settings {
-    /// The binary that is run as shim: `/proc/self/exe` in the product.
+    /// Binary to run as the shim. Defaults to `/proc/self/exe`.
     pub program: PathBuf,
-    /// Nomad: off unless enabled, because its tasks are not isolated.
+    /// Enables `raw_exec`. Off by default, as in Nomad, because its tasks are not isolated.
     pub raw_exec: bool,
-    /// `mock_driver` is for tests and benchmarks.
+    /// Enables `mock_driver`, for tests and benchmarks.
     pub mock: bool,
-    /// Drivers that are not offered.
+    /// Names of disabled drivers.
     pub hidden: Vec<String>,
-    /// Containers may ask for `privileged`.
+    /// Allows `privileged` containers.
     pub allow_privileged: bool,
-    /// Containers may mount paths of the host.
+    /// Allows containers to bind-mount host paths.
     pub volumes: bool,
-    /// Users of this host that `exec` tasks may not be.
+    /// Host users that `exec` tasks cannot run as.
     pub denied_users: Vec<String>,
-    /// Capabilities a task may add. `all` allows every one.
+    /// Capabilities that a task can add. `all` allows every capability.
     pub allow_caps: Vec<String>,
-    /// Processes of a container when its config says nothing. `None` is 4096.
+    /// Default process limit for containers. `None` means 4096.
     pub pids_limit: Option<u64>,
 }
 
@@ -118,33 +119,34 @@ impl Default for Settings {
     }
 }
 
-/// What a driver told about the node.
+/// Node attributes and health reported by a driver.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
-    /// Node attributes, as `driver.exec` = `1`.
+    /// Node attributes, such as `driver.exec` = `1`.
     pub attributes: std::collections::BTreeMap<String, String>,
-    /// The driver can run here.
+    /// The node supports the driver.
     pub detected: bool,
-    /// It can run now.
+    /// The driver can currently start tasks.
     pub healthy: bool,
-    /// Why not, or `Healthy`.
+    /// `Healthy`, or the reason the driver is unhealthy.
     pub description: String,
 }
 
-/// How much of the host a task of this driver sees. Decides the paths in its environment.
+/// Filesystem isolation of a driver's tasks. Determines the paths in the task environment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// The host's files: `NOMAD_TASK_DIR` is the host's path.
+    /// The host filesystem. `NOMAD_TASK_DIR` is a host path.
     None,
-    /// A root made of the host's directories; `/alloc`, `/local`, `/secrets`.
+    /// A root built from host directories, with `/alloc`, `/local` and `/secrets`.
     Chroot,
-    /// A root from an image; `/alloc`, `/local`, `/secrets`.
+    /// A root built from an image, with `/alloc`, `/local` and `/secrets`.
     Image,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Nomad calls it `docker`; `container` is the same without the name of a program that is not there.
+    /// Holds the driver name: `container`, or `docker` for Nomad compatibility. Both behave the
+    /// same.
     Container(&'static str),
     Exec,
     RawExec,
@@ -173,7 +175,8 @@ impl Kind {
     }
 }
 
-/// Why no node can run a task with this `config`, whatever its owner allows; nothing when one may.
+/// Validates `config` under the most permissive node settings. Returns an error only if no node
+/// could run the task.
 pub fn flaw(driver: &str, config: &Map<String, Value>) -> Option<DriverError> {
     let settings = Settings {
         allow_privileged: true,
@@ -182,13 +185,13 @@ pub fn flaw(driver: &str, config: &Map<String, Value>) -> Option<DriverError> {
         ..Settings::default()
     };
     let error = Kind::named(driver)?.plan(config, &settings).err()?;
-    // Values may be filled in when the task starts.
+    // A value that contains `${` may become valid after interpolation at task start.
     let is_certain = !matches!(error, DriverError::InvalidValue { .. })
         || config.values().all(|value| !value.to_string().contains("${"));
     is_certain.then_some(error)
 }
 
-/// The drivers of this node.
+/// Registry of this node's drivers.
 #[derive(Debug, Clone)]
 pub struct Drivers {
     shared: Arc<Shared>,
@@ -201,7 +204,7 @@ struct Shared {
     filters: Filters,
 }
 
-/// One driver. Cheap to clone.
+/// A task driver. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Driver {
     kind: Kind,
@@ -209,13 +212,14 @@ pub struct Driver {
 }
 
 impl Drivers {
-    /// Makes the drivers that `settings` enable. Does not fail: what the node lacks is told by the fingerprint.
+    /// Creates the drivers that `settings` enables. Missing host features are reported by the
+    /// fingerprint, so this cannot fail.
     pub fn new(settings: Settings) -> Self {
         let program = Program::open(&settings.program);
         Self { shared: Arc::new(Shared { settings, program, filters: Filters::default() }) }
     }
 
-    /// Names under which jobs may ask, in the order in which nodes report them.
+    /// Returns the names of the enabled drivers, in the order the node reports them.
     pub fn names(&self) -> Vec<&'static str> {
         let mut names = vec!["container", "docker", "exec"];
         if self.shared.settings.raw_exec {
@@ -228,7 +232,7 @@ impl Drivers {
         names
     }
 
-    /// The driver of that name, for what is to start.
+    /// Returns the enabled driver with this name, for starting new tasks.
     pub fn get(&self, name: &str) -> Result<Driver, DriverError> {
         if self.names().contains(&name) { self.any(name) } else { Err(self.unknown(name)) }
     }
@@ -237,38 +241,40 @@ impl Drivers {
         DriverError::UnknownDriver { name: name.to_owned(), known: self.names().join(", ") }
     }
 
-    /// The same, for what an earlier agent started: it is looked after, also when the node's owner wants no more of its kind.
+    /// Returns the driver even if it is disabled, so that tasks started by a previous agent can
+    /// still be recovered.
     pub fn any(&self, name: &str) -> Result<Driver, DriverError> {
         let kind = Kind::named(name).ok_or_else(|| self.unknown(name))?;
         Ok(Driver { kind, shared: Arc::clone(&self.shared) })
     }
 
-    /// Makes the kernel ready for tasks that are about to start, while other things are prepared for them. Returns at
-    /// once.
+    /// Warms up cgroup migration in the background while tasks are being prepared. Returns
+    /// immediately.
     pub fn expect_starts(&self) {
-        // Nothing depends on it, and it ends by itself.
+        // Best effort, and it finishes without being joined.
         drop(tokio::task::spawn_blocking(cgroup::expect_moves));
     }
 
-    /// Allocations that run with their state below `tasks`, also when nothing is there any more. Looks at every process.
+    /// Returns the IDs of running allocations whose state directory is under `tasks`, even if that
+    /// directory was deleted. Scans all processes.
     pub async fn running_below(&self, tasks: PathBuf) -> BTreeSet<String> {
         let found = tokio::task::spawn_blocking(move || shim::orphans::allocs(&tasks));
         found.await.unwrap_or_default()
     }
 
-    /// Kills what runs of an allocation of which no record is left. Returns whether that went well.
+    /// Kills the processes of an allocation that has no stored state. Returns `true` on success.
     pub async fn end_unknown(&self, parent: &str, alloc_id: &str) -> bool {
         let (parent, id) = (parent.to_owned(), alloc_id.to_owned());
         let ended = tokio::task::spawn_blocking(move || cgroup::end_alloc(&parent, &id));
         let ended = ended.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
         if let Err(error) = &ended {
-            tracing::warn!(alloc = alloc_id, %error, "tasks without a record go on");
+            tracing::warn!(alloc = alloc_id, %error, "failed to kill tasks of an unknown allocation");
         }
         ended.is_ok()
     }
 
-    /// Keeps tasks (each an allocation and a name) off the cores that others have for themselves. Returns whether that was
-    /// possible for all.
+    /// Excludes the reserved cores `taken` from the cpusets of `tasks` (allocation ID and task
+    /// name). Returns `true` if every task was updated.
     pub async fn keep_off(
         &self,
         parent: &str,
@@ -279,19 +285,19 @@ impl Drivers {
         let kept = tokio::task::spawn_blocking(move || cgroup::keep_off(&parent, &taken, &tasks));
         let kept = kept.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
         if let Err(error) = &kept {
-            tracing::warn!(%error, "not every task runs on the cores that it should");
+            tracing::warn!(%error, "failed to update task cpusets");
         }
         kept.is_ok()
     }
 
-    /// Removes the cgroup above all tasks if none is left in it.
+    /// Removes the parent cgroup of all tasks if it is empty.
     pub fn remove_cgroup_parent(parent: &str) {
         cgroup::remove_parent(parent);
     }
 }
 
 impl Driver {
-    /// As in the node's attributes and in stored handles.
+    /// Returns the driver name used in node attributes and stored handles.
     pub fn name(&self) -> &'static str {
         match self.kind {
             Kind::Container(name) => name,
@@ -301,7 +307,7 @@ impl Driver {
         }
     }
 
-    /// What tasks of this driver see of the host.
+    /// Returns the filesystem isolation of this driver's tasks.
     pub fn isolation(&self) -> Isolation {
         match self.kind {
             Kind::Container(_) => Isolation::Image,
@@ -310,16 +316,16 @@ impl Driver {
         }
     }
 
-    /// The signal that asks a task to stop when neither job nor image says another.
+    /// Returns the stop signal to use when neither the job nor the image sets one.
     pub fn stop_signal(&self) -> &'static str {
         match self.kind {
             Kind::Container(_) => "SIGTERM",
-            // Nomad: the exec family interrupts.
+            // Nomad's exec drivers default to SIGINT.
             Kind::Exec | Kind::RawExec | Kind::Mock => "SIGINT",
         }
     }
 
-    /// Whether and how well the driver works on this node.
+    /// Returns the driver's attributes and health on this node.
     pub fn fingerprint(&self) -> Fingerprint {
         match self.kind {
             Kind::Container(_) | Kind::Exec => container::fingerprint(self.name()),
@@ -328,12 +334,13 @@ impl Driver {
         }
     }
 
-    /// Reads the task's `config`: every key known, every value of its kind, everything allowed here.
+    /// Validates the task's `config`: key names, value types and this node's restrictions.
     pub fn plan(&self, config: &TaskConfig) -> Result<Plan, DriverError> {
         self.kind.plan(&config.config, &self.shared.settings)
     }
 
-    /// The handle the task will have, to be stored before [`Self::start`] so that a crash in between is found.
+    /// Returns the handle that the task will have. Persist it before [`Self::start`] so that the
+    /// task is recoverable if the agent crashes during the start.
     pub fn handle_of(&self, context: &TaskContext) -> StoredHandle {
         StoredHandle {
             driver: self.name().to_owned(),
@@ -344,7 +351,7 @@ impl Driver {
         }
     }
 
-    /// Starts the task and returns when it runs. After an error nothing of it is left.
+    /// Starts the task and returns once it is running. A failed start leaves nothing behind.
     pub async fn start(&self, plan: Plan, context: TaskContext) -> Result<TaskHandle, DriverError> {
         self.check_user(context.user.as_deref().unwrap_or_default())?;
         let stored = self.handle_of(&context);
@@ -363,11 +370,12 @@ impl Driver {
         }
     }
 
-    /// The users of `exec` tasks are the host's, and what they see of its files too.
+    /// Enforces the user denylist for `exec` tasks, which run as host users and can read host
+    /// files.
     fn check_user(&self, user: &str) -> Result<(), DriverError> {
         let (id, denied) = (uid(user), &self.shared.settings.denied_users);
         let is_it = |denied: &String| user == denied || (id.is_some() && uid(denied) == id);
-        // A group of one's choice opens as much as another user would.
+        // Choosing an arbitrary group can grant as much access as a denied user.
         let chooses = user.contains(':') && !denied.is_empty();
         if self.kind == Kind::Exec && (chooses || denied.iter().any(is_it)) {
             return Err(DriverError::DeniedUser { driver: self.name(), user: user.to_owned() });
@@ -375,7 +383,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The seccomp filter of a container, if it is to have one.
+    /// Returns the container's seccomp filter, or `None` if it runs unconfined.
     async fn filter(
         &self,
         task: &str,
@@ -391,12 +399,12 @@ impl Driver {
             .map(Some)
             .map_err(|error| DriverError::Start {
                 task: task.to_owned(),
-                reason: format!("make its seccomp filter: {error}"),
+                reason: format!("failed to compile the seccomp filter: {error}"),
             })
     }
 
-    /// Finds a task that an earlier agent started: running, ended, or lost. What it has become is told by
-    /// [`TaskHandle::wait`].
+    /// Reattaches to a task started by a previous agent. [`TaskHandle::wait`] reports whether it
+    /// has exited or was lost.
     pub async fn recover(&self, stored: StoredHandle) -> TaskHandle {
         match self.kind {
             Kind::Mock => mock::recover(stored),

@@ -1,6 +1,6 @@
-//! ◇ `mock_driver`: a task that only pretends, for tests and benchmarks. Needs no root.
+//! `mock_driver`: simulated tasks for tests and benchmarks. Does not need root.
 //!
-//! It lives in the agent's memory, so a recovered one ended with the agent.
+//! Mock tasks exist only in the agent's memory, so they do not survive an agent restart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ pub(crate) fn fingerprint() -> Fingerprint {
     }
 }
 
-/// What was asked of a pretended task.
+/// Signal delivered to a mock task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asked {
     Nothing,
@@ -76,7 +76,7 @@ enum Asked {
     Kill,
 }
 
-/// A task in memory.
+/// A simulated task.
 #[derive(Debug, Clone)]
 pub(crate) struct MockTask {
     stored: StoredHandle,
@@ -127,13 +127,13 @@ fn write_output(plan: &MockPlan, context: &TaskContext) -> std::io::Result<()> {
     (0..=plan.stdout_repeat).try_for_each(|_| log.write(plan.stdout.as_bytes()))
 }
 
-/// A pretended task does not outlive the agent that pretended.
+/// Returns an already exited task, because mock tasks do not survive an agent restart.
 pub(crate) fn recover(stored: StoredHandle) -> TaskHandle {
     let exited = ExitResult {
         exit_code: 1,
         signal: 0,
         oom_killed: false,
-        err: Some("mock tasks end with the agent".to_owned()),
+        err: Some("mock tasks do not survive an agent restart".to_owned()),
         finished_at: unix_nanos(),
     };
     TaskHandle::of_mock(MockTask {
@@ -172,7 +172,8 @@ impl MockTask {
         self.asked.send_replace(Asked::Kill);
     }
 
-    /// Whoever waits lives the task's life; the first to see its end tells the others.
+    /// Simulates the task inside each caller. The first caller to reach the exit publishes the
+    /// result to the others.
     pub(crate) async fn wait(&self) -> ExitResult {
         let known = self.exited.borrow().clone();
         if let Some(exited) = known {
@@ -215,7 +216,7 @@ impl MockTask {
     fn result(&self, killed_by: i32) -> ExitResult {
         let (exit_code, signal) = match killed_by {
             0 => (self.plan.exit_code, self.plan.exit_signal),
-            // Nomad: a mock that obeys its stop signal succeeds.
+            // As in Nomad, a mock task that handles its stop signal exits successfully.
             signal if signal != libc::SIGKILL => (0, 0),
             signal => (128 + signal, signal),
         };

@@ -1,40 +1,41 @@
-//! ◆ What a driver made of a task's `config`: validated, nothing left to look up in it.
+//! Validated, typed form of a task's `config`, and the task's image and network requirements.
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::container::plan::ContainerPlan;
 
-/// The task's `config` block, interpolated, in the shape of the API's JSON.
+/// The task's interpolated `config` block, in the API's JSON form.
 #[derive(Debug, Clone, Default)]
 pub struct TaskConfig {
     pub config: Map<String, Value>,
 }
 
-/// A validated config. Only the driver that made it can start it.
+/// A validated task config. Only the driver that created it can start it.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The image the client has to provide in [`super::TaskContext::image`].
+    /// The image that the client must provide in `TaskContext::image`.
     pub image: Option<ImageNeed>,
-    /// The network the task wants, where its config says one.
+    /// The network mode that the config requests.
     pub network: NetworkNeed,
     /// Labels of the group's ports that the task publishes.
     pub ports: Vec<String>,
     pub(crate) work: Work,
 }
 
-/// The network a task's config asks for.
+/// Network mode requested by a task's config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NetworkNeed {
-    /// The group's.
+    /// The group's network.
     #[default]
     Group,
-    /// One that is not the host's. Nomad: a docker task has it also in a group of mode `host`, with its `ports`
-    /// published; the client makes a namespace for it.
+    /// A namespace separate from the host's. As in Nomad, a docker task gets one even in a `host`
+    /// mode group, with its `ports` published. The client creates the namespace.
     Own,
-    /// The host's, whatever the group has.
+    /// The host network, regardless of the group's mode.
     Host,
-    /// None at all; the driver makes an empty namespace.
+    /// No network. The driver creates an empty namespace.
     Nothing,
 }
 
@@ -44,23 +45,23 @@ impl Plan {
     }
 }
 
-/// An image a task needs.
+/// The image that a task needs, and its pull options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageNeed {
-    /// As written in the job.
+    /// Image reference as written in the job.
     pub reference: String,
     pub auth: Option<RegistryAuth>,
-    /// Try without credentials when they are missing.
+    /// Falls back to an anonymous pull when credentials are unavailable.
     pub auth_soft_fail: bool,
-    /// Ask the registry even when the image is there.
+    /// Contacts the registry even if the image is cached.
     pub force_pull: bool,
-    /// `os/arch[/variant]`; `None` is the node's.
+    /// `os/arch[/variant]`. `None` means the node's platform.
     pub platform: Option<String>,
-    /// Seconds a pull may take.
+    /// Pull timeout, in seconds.
     pub pull_timeout: Option<u64>,
 }
 
-/// Credentials for a registry.
+/// Registry credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RegistryAuth {
     pub username: String,
@@ -81,21 +82,21 @@ pub(crate) enum Work {
     Mock(MockPlan),
 }
 
-/// A process of the host.
+/// Validated config of a `raw_exec` task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessPlan {
     pub command: String,
     pub args: Vec<String>,
     pub work_dir: Option<String>,
     pub oom_score_adj: Option<i64>,
-    /// Patterns (`*` at the ends) of variables the task does not get.
+    /// Patterns of environment variables to remove. `*` is a wildcard at either end.
     pub denied_env: Vec<String>,
 }
 
-/// What the mock driver pretends.
+/// Validated config of a mock task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MockPlan {
-    /// Milliseconds; `None` runs until it is stopped.
+    /// `None` runs until the task is stopped.
     pub run_for_ms: Option<u64>,
     pub exit_code: i32,
     pub exit_signal: i32,
@@ -103,7 +104,7 @@ pub(crate) struct MockPlan {
     pub start_error: Option<String>,
     pub start_error_recoverable: bool,
     pub start_block_for_ms: u64,
-    /// Milliseconds between a signal or kill and the end.
+    /// Delay between a stop signal and the exit.
     pub kill_after_ms: u64,
     pub signal_error: Option<String>,
     pub stdout: String,

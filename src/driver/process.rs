@@ -1,4 +1,5 @@
-//! ◇ A process by an identity that is never reused: its pid together with its start time, held as a pidfd.
+//! Process handles that are safe against PID reuse: a PID plus its start time, held open as a
+//! pidfd.
 
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
@@ -10,16 +11,16 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
 use stead_sys::open_files::lacks_descriptors;
 
-/// Which process: the kernel may give the pid to another one, but not with the same start time.
+/// Unique process identity. The kernel reuses PIDs, but not with the same start time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessId {
-    /// In the pid namespace of the agent.
+    /// PID in the agent's PID namespace.
     pub pid: i32,
-    /// Clock ticks between boot and its start (proc(5), field 22 of `stat`).
+    /// Start time in clock ticks since boot (field 22 of `stat` in proc(5)).
     pub start_time: u64,
 }
 
-/// How a process ended.
+/// Exit code or terminating signal of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
     Exited(i32),
@@ -27,7 +28,7 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
-    /// From the status that wait(2) gives.
+    /// Decodes a wait(2) status.
     pub(crate) fn from_wait_status(status: i32) -> Self {
         if libc::WIFSIGNALED(status) {
             Self::Signaled(libc::WTERMSIG(status))
@@ -37,7 +38,8 @@ impl Ending {
     }
 }
 
-/// The fields of `/proc/<pid>/stat` after the command name, which may itself hold spaces and parentheses.
+/// Returns the fields of `/proc/<pid>/stat` after the command name, which can contain spaces and
+/// parentheses.
 fn stat_fields(pid: i32) -> io::Result<Vec<String>> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let after = text.rsplit_once(") ").map(|(_, after)| after).unwrap_or_default();
@@ -45,7 +47,7 @@ fn stat_fields(pid: i32) -> io::Result<Vec<String>> {
 }
 
 impl ProcessId {
-    /// The process that has this pid now.
+    /// Identifies the process that currently has this PID.
     pub(crate) fn of(pid: i32) -> io::Result<Self> {
         let start_time = stat_fields(pid)?
             .get(19)
@@ -55,7 +57,7 @@ impl ProcessId {
     }
 }
 
-/// A process held open: its pid cannot mean another one while this lives.
+/// A pidfd. It keeps referring to the same process even if the PID is reused.
 #[derive(Debug)]
 pub(crate) struct Process {
     id: ProcessId,
@@ -63,14 +65,16 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Opens the process if it still exists, also as a zombie. `None` when it is gone or its pid is another's.
+    /// Opens the process, which can be a zombie. Returns `None` if it is gone or its PID was
+    /// reused.
     pub(crate) fn open(id: ProcessId) -> io::Result<Option<Self>> {
         let fd = match pidfd_open(id.pid) {
             Ok(fd) => fd,
             Err(error) if error.raw_os_error() == Some(libc::ESRCH) => return Ok(None),
             Err(error) => return Err(error),
         };
-        // Only now: the pid is pinned by the descriptor, so what /proc says is about the same process.
+        // Check the start time after opening the pidfd, so that a match proves the pidfd refers to
+        // this process.
         match ProcessId::of(id.pid) {
             Ok(now) if now == id => Ok(Some(Self { id, fd })),
             Err(error) if lacks_descriptors(&error) => Err(error),
@@ -78,7 +82,7 @@ impl Process {
         }
     }
 
-    /// A descriptor that polls readable once the process has ended.
+    /// Returns the pidfd, which becomes readable when the process exits.
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
@@ -87,7 +91,7 @@ impl Process {
         self.fd.try_clone()
     }
 
-    /// Whether it has not ended. A zombie has.
+    /// Returns `false` once the process has exited, including while it is a zombie.
     pub(crate) fn is_alive(&self) -> bool {
         let mut fds = [PollFd::new(self.fd.as_fd(), PollFlags::POLLIN)];
         !matches!(poll(&mut fds, PollTimeout::ZERO), Ok(n) if n > 0)
@@ -95,7 +99,7 @@ impl Process {
 
     #[expect(unsafe_code, reason = "pidfd_send_signal(2) has no safe wrapper")]
     pub(crate) fn signal(&self, signal: i32) -> io::Result<()> {
-        // SAFETY: the descriptor is ours and open; a null siginfo is allowed.
+        // SAFETY: `self` owns the open descriptor, and a null siginfo is allowed.
         let result = unsafe {
             libc::syscall(
                 libc::SYS_pidfd_send_signal,
@@ -108,18 +112,20 @@ impl Process {
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Takes the zombie away if the process has ended and is a child of the caller. Does nothing otherwise.
+    /// Reaps the process if it is a zombie child of the caller. Otherwise does nothing.
     pub(crate) fn reap(&self) {
         use nix::sys::wait::{Id, WaitPidFlag, waitid};
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG;
-        // ECHILD says that it is somebody else's child, who reaps it.
+        // ECHILD means that another parent is responsible for reaping it.
         let _ = waitid(Id::PIDFd(self.fd.as_fd()), flags);
     }
 
-    /// Takes the caller's dead children away that are in this process's pid namespace and not in the caller's.
+    /// Reaps the caller's zombie children in this process's PID namespace, unless the caller shares
+    /// that namespace.
     ///
-    /// Who joined a container and lost its parent comes to the agent, and while it is a zombie the kernel does not
-    /// let the container's first process end. That one is left alone: its next shim reads how it ended.
+    /// An exec process that joined a container and lost its parent is reparented to the agent.
+    /// While it is a zombie, the kernel blocks the container's init process from exiting. The init
+    /// process itself is not reaped, because the next shim reads its exit status.
     pub(crate) fn reap_orphans_beside(&self) {
         let namespace = namespace_of(&self.id.pid.to_string());
         if namespace.is_none() || namespace == namespace_of("self") {
@@ -134,8 +140,8 @@ impl Process {
         }
     }
 
-    /// How it ended, for one who is not its parent: read from the zombie, or asked from the kernel after the
-    /// parent took that away (`PIDFD_GET_INFO`, Linux 6.15). `None` when neither knows.
+    /// Returns the exit status without being the parent. It is read from the zombie or, after the
+    /// parent has reaped it, with `PIDFD_GET_INFO` (Linux 6.15). Returns `None` if neither works.
     pub(crate) fn ending(&self) -> Option<Ending> {
         let zombie = stat_fields(self.id.pid).ok().filter(|fields| {
             fields.first().is_some_and(|state| state == "Z" || state == "X")
@@ -148,12 +154,12 @@ impl Process {
     }
 }
 
-/// The number of a process's pid namespace.
+/// Returns the inode number of a process's PID namespace.
 fn namespace_of(process: &str) -> Option<u64> {
     std::fs::metadata(format!("/proc/{process}/ns/pid")).ok().map(|namespace| namespace.ino())
 }
 
-/// The caller's own children, of whichever thread.
+/// Returns the children of all threads of the calling process.
 fn children() -> Vec<i32> {
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let lists =
@@ -171,7 +177,7 @@ fn pidfd_open(pid: i32) -> io::Result<OwnedFd> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel just made it for us; it is close-on-exec.
+    // SAFETY: the descriptor was just created and has no other owner. It is close-on-exec.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
@@ -188,7 +194,7 @@ struct PidfdInfo {
 #[expect(unsafe_code, reason = "PIDFD_GET_INFO is an ioctl")]
 fn exit_status(fd: BorrowedFd<'_>) -> Option<i32> {
     const EXIT: u64 = 1 << 3;
-    // _IOWR(0xFF, 11, struct pidfd_info) with the size of our prefix of it.
+    // `_IOWR(0xFF, 11, struct pidfd_info)`, with the size of the prefix defined above.
     let request = 0xC000_FF0B_u64 | ((size_of::<PidfdInfo>() as u64) << 16);
     let mut info = PidfdInfo { mask: EXIT, ..PidfdInfo::default() };
     // SAFETY: the kernel copies at most the size that is encoded in the request.
@@ -196,13 +202,14 @@ fn exit_status(fd: BorrowedFd<'_>) -> Option<i32> {
     (result == 0 && info.mask & EXIT != 0).then_some(info.exit_code)
 }
 
-/// Makes the calling process the new parent of orphans below it, so that a task whose shim was killed can
-/// still be reaped by it. The agent calls this once, before it starts tasks.
+/// Makes the calling process a child subreaper, so that it can reap a task whose shim was killed.
+/// The agent calls this once before starting tasks.
 pub fn become_subreaper() -> io::Result<()> {
     nix::sys::prctl::set_child_subreaper(true).map_err(Errno::into)
 }
 
-/// Identifies this boot of the machine: a task of another boot is gone whatever its pid says.
+/// Returns the kernel's boot ID. A task recorded under another boot ID is gone, even if its PID
+/// exists.
 pub(crate) fn boot_id() -> String {
     static KNOWN: OnceLock<String> = OnceLock::new();
     if let Some(id) = KNOWN.get() {
@@ -210,12 +217,13 @@ pub(crate) fn boot_id() -> String {
     }
     match std::fs::read_to_string("/proc/sys/kernel/random/boot_id") {
         Ok(id) => KNOWN.get_or_init(|| id.trim().to_owned()).clone(),
-        // It is there; this process has no descriptor left.
+        // The file always exists, so the process is out of file descriptors. Do not cache the
+        // failure.
         Err(_) => String::new(),
     }
 }
 
-/// Whether the machine was started anew since it had that id.
+/// Returns whether the host has rebooted since it had boot ID `id`.
 pub(crate) fn is_another_boot(id: &str) -> bool {
     let now = boot_id();
     !now.is_empty() && now != id
@@ -255,7 +263,8 @@ mod tests {
             assert!(!process.is_alive());
             assert_eq!(process.ending(), Some(ending));
             child.wait().unwrap();
-            // After the reap only a new kernel knows; it must not be wrong.
+            // After reaping, only recent kernels report the status. If reported, it must be
+            // correct.
             assert!(process.ending().is_none_or(|known| known == ending));
         }
     }

@@ -1,5 +1,9 @@
-//! ◆ `raw_exec`: a process of the host, in a session, a cgroup and, if the group has one, a network namespace
-//! of its own. No other isolation: off unless the node's owner enables it.
+//! Config validation and fingerprint of the `raw_exec` driver.
+//!
+//! A task is a host process with its own session and cgroup, in the group's network namespace if
+//! there is one. It has no other isolation, so the driver is off unless the operator enables it.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +17,8 @@ const SCHEMA: Schema = Schema {
     driver: "raw_exec",
     known: &["command", "args", "work_dir", "oom_score_adj", "denied_envvars"],
     unsupported: &[
-        ("cgroup_v1_override", "a task's cgroup is made and removed with it"),
-        ("cgroup_v2_override", "a task's cgroup is made and removed with it"),
+        ("cgroup_v1_override", "the driver always creates and removes the task's cgroup"),
+        ("cgroup_v2_override", "the driver always creates and removes the task's cgroup"),
     ],
 };
 
@@ -65,7 +69,7 @@ mod tests {
             (work.command.as_str(), work.args.as_slice()),
             ("/bin/date", &["-u".to_owned()][..])
         );
-        assert!(plan_of(&json!({})).unwrap_err().to_string().contains("needs `command`"));
+        assert!(plan_of(&json!({})).unwrap_err().to_string().contains("missing required config key `command`"));
     }
 
     #[test]

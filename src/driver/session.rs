@@ -1,5 +1,7 @@
-//! ◇ A command run inside a task, as the agent holds it. The process at the other end of the socket is
-//! the shim's `exec`; both speak its `wire`.
+//! Agent side of an exec session: a command running inside a task.
+//!
+//! The peer is the shim's `exec` helper process. The two exchange the frames defined in
+//! `shim::wire` over a socket pair.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,20 +18,20 @@ use super::DriverError;
 use super::shim::launch::Program;
 use super::shim::wire::{Head, Tag};
 
-/// A command to run beside the task's own process, as the task's user, in its cgroup and namespaces.
+/// A command to run as the task's user, in the task's cgroup and namespaces.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ExecRequest {
-    /// The program and its arguments; at least one word.
+    /// Program and arguments. Must not be empty.
     pub command: Vec<String>,
-    /// Give it a terminal. Its output is then all on stdout.
+    /// Allocates a terminal. All output then arrives on stdout.
     pub tty: bool,
-    /// Of the terminal, at first.
+    /// Initial terminal size.
     pub size: Option<TerminalSize>,
-    /// Added to the task's environment.
+    /// Variables added to the task's environment.
     pub env: BTreeMap<String, String>,
 }
 
-/// Characters.
+/// Terminal size, in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TerminalSize {
     pub width: u16,
@@ -43,32 +45,32 @@ pub struct ExecSession {
     pub output: ExecOutput,
 }
 
-/// What goes to the command.
+/// Input half of an exec session.
 #[derive(Debug)]
 pub struct ExecInput {
     task: String,
     socket: OwnedWriteHalf,
 }
 
-/// What comes from it.
+/// Output half of an exec session.
 #[derive(Debug)]
 pub struct ExecOutput {
     socket: OwnedReadHalf,
-    /// Dropping it leaves the reaping to the runtime.
+    /// Tokio reaps the helper after this is dropped.
     helper: tokio::process::Child,
 }
 
-/// One piece of what comes from a command.
+/// Output chunk or exit status of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecEvent {
     Stdout(Vec<u8>),
     Stderr(Vec<u8>),
-    /// The last event: 128 and the signal's number for a command that a signal ended.
+    /// The final event. The code is 128 plus the signal number if a signal killed the command.
     Exited(i32),
 }
 
 impl ExecInput {
-    /// Writes to the command's standard input; waits while the command does not read.
+    /// Writes to the command's stdin. Waits if the command is not reading.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), DriverError> {
         for part in bytes.chunks(Head::MAX) {
             self.send(Tag::Stdin, part).await?;
@@ -76,12 +78,12 @@ impl ExecInput {
         Ok(())
     }
 
-    /// Ends the command's standard input.
+    /// Closes the command's stdin.
     pub async fn close(&mut self) -> Result<(), DriverError> {
         self.send(Tag::StdinEnd, &[]).await
     }
 
-    /// Changes the size of the command's terminal. Without a terminal nothing happens.
+    /// Resizes the command's terminal. Does nothing if there is no terminal.
     pub async fn resize(&mut self, size: TerminalSize) -> Result<(), DriverError> {
         let [width, height] = [size.width.to_le_bytes(), size.height.to_le_bytes()];
         self.send(Tag::Resize, &[width[0], width[1], height[0], height[1]]).await
@@ -95,14 +97,15 @@ impl ExecInput {
 }
 
 impl ExecOutput {
-    /// The next piece, or `None` after the last, or when the session broke.
+    /// Returns the next event, or `None` after the final event or a connection failure.
     pub async fn next(&mut self) -> Option<ExecEvent> {
         let (tag, bytes) = receive(&mut self.socket).await.ok()?;
         match tag {
             Tag::Stdout => Some(ExecEvent::Stdout(bytes)),
             Tag::Stderr => Some(ExecEvent::Stderr(bytes)),
             Tag::Exited => {
-                // It may stay for what the command left running; then the runtime reaps it later.
+                // The helper can stay alive for the command's background processes. Tokio then
+                // reaps it later.
                 drop(self.helper.try_wait());
                 let code = bytes.try_into().map_or(1, i32::from_le_bytes);
                 Some(ExecEvent::Exited(code))
@@ -122,7 +125,7 @@ async fn receive(socket: &mut OwnedReadHalf) -> io::Result<(Tag, Vec<u8>)> {
     Ok((head.tag, bytes))
 }
 
-/// Starts `request` in the task whose state directory this is.
+/// Starts `request` in the task whose state directory is `state`.
 pub(crate) async fn exec(
     program: &Program,
     task: &str,
@@ -149,6 +152,6 @@ pub(crate) async fn exec(
     match receive(&mut read).await.map_err(broken)? {
         (Tag::Started, _) => Ok(ExecSession { input, output: ExecOutput { socket: read, helper } }),
         (Tag::Failed, reason) => Err(refused(String::from_utf8_lossy(&reason).into_owned())),
-        (tag, _) => Err(refused(format!("unexpected {tag:?} from its process"))),
+        (tag, _) => Err(refused(format!("unexpected {tag:?} frame from the exec helper"))),
     }
 }

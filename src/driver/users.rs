@@ -1,20 +1,22 @@
-//! ◆ Who a task runs as: `user[:group]`, by name or number, against the text of a passwd and a group file.
+//! Resolves `user[:group]` (names or IDs) against the contents of a passwd file and a group file.
 //!
-//! The texts come from the image for containers and from the host for processes; no library of the other root
-//! is ever loaded to read them.
+//! The files come from the image for containers and from the host for processes. They are parsed
+//! directly, so no NSS library is ever loaded from an image.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
-/// The numbers behind a name.
+/// Resolved IDs and home directory of a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub uid: u32,
     pub gid: u32,
-    /// Supplementary groups, the primary one among them: without it, giving that up would open what is closed
-    /// to its members (CVE-2022-36109).
+    /// Supplementary groups. Includes the primary group, because a process could otherwise drop it
+    /// to bypass negative group permissions (CVE-2022-36109).
     pub groups: Vec<u32>,
     pub home: String,
-    /// The login name, where there is one.
+    /// Login name, if the user has a passwd entry.
     pub name: Option<String>,
 }
 
@@ -34,7 +36,7 @@ fn accounts(passwd: &str) -> impl Iterator<Item = Account<'_>> {
     })
 }
 
-/// Name, number and members.
+/// Yields the name, gid and member list of each group.
 fn groups(group: &str) -> impl Iterator<Item = (&str, u32, &str)> {
     group.lines().filter_map(|line| {
         let mut fields = line.split(':');
@@ -43,7 +45,8 @@ fn groups(group: &str) -> impl Iterator<Item = (&str, u32, &str)> {
     })
 }
 
-/// Resolves `wanted`; empty is root. A number needs no entry in the files; a name does.
+/// Resolves `user[:group]`. An empty string means root. Names must be listed in the files, but
+/// numeric IDs need not be.
 pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identity, String> {
     let (user, wanted_group) = match wanted.split_once(':') {
         Some((user, group)) => (user, Some(group)),
@@ -65,12 +68,12 @@ pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identit
             let home = if uid == 0 { "/root" } else { "/" };
             Identity { uid, gid: 0, groups: Vec::new(), home: home.into(), name: None }
         }
-        (None, None) => return Err(format!("no user `{user}` in /etc/passwd")),
+        (None, None) => return Err(format!("user `{user}` not found in /etc/passwd")),
     };
     if let Some(wanted) = wanted_group.filter(|group| !group.is_empty()) {
         identity.gid = group_number(wanted, group)?;
     } else {
-        // Only a user who did not name a group gets those that list him.
+        // Supplementary groups apply only when no group was specified.
         let name = identity.name.clone().unwrap_or_default();
         identity.groups = groups(group)
             .filter(|(_, gid, members)| {
@@ -84,14 +87,14 @@ pub(crate) fn resolve(wanted: &str, passwd: &str, group: &str) -> Result<Identit
     Ok(identity)
 }
 
-/// The number of a group, by name or number.
+/// Resolves a group name or ID to a gid.
 pub(crate) fn group_number(wanted: &str, group: &str) -> Result<u32, String> {
     wanted.parse().ok().map_or_else(
         || {
             groups(group)
                 .find(|(name, _, _)| *name == wanted)
                 .map(|(_, gid, _)| gid)
-                .ok_or_else(|| format!("no group `{wanted}` in /etc/group"))
+                .ok_or_else(|| format!("group `{wanted}` not found in /etc/group"))
         },
         Ok,
     )
@@ -124,8 +127,8 @@ mod tests {
     fn an_unknown_name_is_refused() {
         assert_eq!(
             resolve("nobody", PASSWD, GROUP).unwrap_err(),
-            "no user `nobody` in /etc/passwd"
+            "user `nobody` not found in /etc/passwd"
         );
-        assert_eq!(resolve("web:x", PASSWD, GROUP).unwrap_err(), "no group `x` in /etc/group");
+        assert_eq!(resolve("web:x", PASSWD, GROUP).unwrap_err(), "group `x` not found in /etc/group");
     }
 }

@@ -1,11 +1,12 @@
-//! ◇ The API as root finds it, on a socket in the agent's data directory: nobody has to show a token there.
+//! The API on the admin socket in the agent's data directory, which needs no token.
 //!
 //! ```text
-//!  root ──▶ the socket: who is it? ──its token──▶ whoever answers
+//! root ──▶ socket: checks the peer's uid ──adds the management token──▶ router
 //! ```
 //!
-//! The token is that of the servers' own key, so the request may go on to any of them. An agent that is no server has none
-//! to give: there it is asked for, as elsewhere, but for what concerns this machine alone.
+//! The management token is derived from the server key, so it stays valid if the request is
+//! forwarded to another server. A client-only agent has no such token. There, only requests about
+//! the local host are exempt from authentication.
 
 use axum::Router;
 use axum::body::Body;
@@ -22,7 +23,7 @@ use super::middleware::auth::token;
 use super::middleware::forward::Station;
 use super::serve::{Listener, serve};
 
-/// Takes only those who could do everything without it: root, and whoever the agent itself runs as.
+/// Accepts only root and the agent's own user, who already have full control of the agent.
 struct Owned(UnixListener);
 
 impl Listener for Owned {
@@ -39,7 +40,7 @@ impl Listener for Owned {
     }
 }
 
-/// Answers root on `listener` until `stop`.
+/// Serves the API on the admin socket until `stop` is cancelled.
 pub async fn serve_root(
     routes: Router,
     listener: UnixListener,
@@ -52,7 +53,8 @@ pub async fn serve_root(
 
 const TOKEN: HeaderName = HeaderName::from_static("x-nomad-token");
 
-/// Whether root could find it out or change it without being told: how this agent is, what it logs, what it has, and who its servers are.
+/// Returns whether the request concerns only this host, which root can inspect and change without
+/// the API.
 fn is_about_this_machine(uri: &Uri) -> bool {
     let names_another = uri.query().is_some_and(|query| query.contains("_id="));
     let paths = [
@@ -69,7 +71,7 @@ async fn enter(
     State((routes, server)): State<(Router, Option<Server>)>,
     mut request: Request<Body>,
 ) -> Response {
-    // Who shows one wants to be seen with it.
+    // An explicit token takes precedence.
     if token(request.headers()).is_some() {
         let Ok(response) = routes.oneshot(request).await;
         return response;

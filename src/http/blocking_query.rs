@@ -1,4 +1,4 @@
-//! ◇ Reading the state: at once, or when it has changed (`index` and `wait`).
+//! Blocking queries: reads that wait until the state passes `?index=`, for at most `?wait=`.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -10,7 +10,7 @@ use super::list;
 use super::query::Query;
 use super::response::{self, Answer};
 
-/// A list: rows in ascending order, each with its key, and the index a client may wait from.
+/// Responds with a paginated list. `read` returns the index and the keyed rows in ascending order.
 pub(crate) async fn rows(
     cx: &Context,
     query: &Query,
@@ -20,7 +20,8 @@ pub(crate) async fn rows(
     nouns(cx, query, topics, read, (Value::clone, |_: &State, row| row)).await
 }
 
-/// A list of nouns, of which only those of the page are shown. A filter sees what `whole` makes of them.
+/// Like [`rows`], but renders only the rows of the requested page. Filters are evaluated on the
+/// result of `filter_view`.
 pub(crate) async fn nouns<N, S: Serialize>(
     cx: &Context,
     query: &Query,
@@ -37,7 +38,7 @@ pub(crate) async fn nouns<N, S: Serialize>(
     response::with_next_token(response, page.next.as_deref())
 }
 
-/// One thing; `missing` is what Nomad says when there is none.
+/// Responds with one object, or with a 404 whose text is `missing`.
 pub(crate) async fn object(
     cx: &Context,
     query: &Query,
@@ -54,7 +55,7 @@ pub(crate) async fn object(
     }
 }
 
-/// A value that is always there, perhaps null.
+/// Responds with a value that always exists, but may be null.
 pub(crate) async fn value(
     cx: &Context,
     query: &Query,

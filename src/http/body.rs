@@ -1,4 +1,4 @@
-//! ◆ Bodies that clients send, as Go reads them.
+//! Go-compatible decoding of JSON request bodies. Pure: no I/O, clock or randomness.
 
 use axum::body::Bytes;
 use serde::de::DeserializeOwned;
@@ -6,12 +6,13 @@ use serde_json::Value;
 
 use super::error::HttpError;
 
-/// Reads a body. Nomad: keys in any case, unknown ones ignored, an empty body is an error.
+/// Decodes a body. As in Nomad, keys are case-insensitive, unknown keys are ignored and an empty
+/// body is an error.
 pub(crate) fn decode<T: DeserializeOwned>(sent: &Bytes) -> Result<T, HttpError> {
     stead_api::decode::from_value(parse(sent)?).map_err(unreadable)
 }
 
-/// Reads a body as it is.
+/// Parses a body into an untyped value.
 pub(crate) fn parse(sent: &Bytes) -> Result<Value, HttpError> {
     if sent.is_empty() {
         return Err(HttpError::bad_request("Request body is empty"));
@@ -19,15 +20,15 @@ pub(crate) fn parse(sent: &Bytes) -> Result<Value, HttpError> {
     stead_api::decode::parse(sent).map_err(unreadable)
 }
 
-/// Reads a body that may be left out.
+/// Decodes an optional body.
 pub(crate) fn decode_or_default<T: DeserializeOwned + Default>(
     sent: &Bytes,
 ) -> Result<T, HttpError> {
     if sent.is_empty() { Ok(T::default()) } else { decode(sent) }
 }
 
-/// Why a body is refused.
-#[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
+/// Maps a decoding error to a 400.
+#[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 pub(crate) fn unreadable(error: stead_api::decode::DecodeError) -> HttpError {
     HttpError::bad_request(error.to_string())
 }

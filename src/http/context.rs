@@ -1,4 +1,4 @@
-//! ◇ What every route can reach: the state, the servers, the client of this agent, and facts about it.
+//! Dependencies of the handlers: the state, the server, the local node and agent information.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,40 +18,40 @@ use super::middleware::forward::Others;
 use super::node_api::Local;
 use super::v1::metrics::Telemetry;
 
-/// How a server stands to the leader.
+/// A server's contact with the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Contact {
-    /// Whether there is one.
+    /// Whether a leader is known.
     pub is_leader_known: bool,
-    /// How long ago it was heard of last; no time when it is this server.
+    /// Time since the last contact. Zero on the leader.
     pub last: Duration,
 }
 
-/// What the agent tells of itself.
+/// Information about this agent, implemented by `agent`.
 pub trait Facts: Send + Sync {
-    /// The answer of `/v1/agent/self`.
+    /// Returns the body of `/v1/agent/self`.
     fn agent_self(&self) -> Arc<Value>;
-    /// The servers, as `/v1/agent/members` shows them: name, region, data centre, and each member.
+    /// Returns the body of `/v1/agent/members`: server name, region, datacenter and members.
     fn members(&self) -> Value;
-    /// `host:port` of the leader's RPC; empty when there is none.
+    /// Returns the leader's RPC `host:port`, or an empty string if there is no leader.
     fn leader(&self) -> String;
-    /// How this server stands to the leader.
+    /// Returns this server's contact with the leader.
     fn contact(&self) -> Contact;
-    /// `host:port` of every server's RPC.
+    /// Returns the RPC `host:port` of every server.
     fn peers(&self) -> Vec<String>;
-    /// The answer of `/v1/operator/raft/configuration`.
+    /// Returns the body of `/v1/operator/raft/configuration`.
     fn raft_configuration(&self) -> Value;
-    /// The region.
+    /// Returns the agent's region.
     fn region(&self) -> String;
-    /// Which numbers `/v1/metrics` tells.
+    /// Returns the settings of `/v1/metrics`.
     fn telemetry(&self) -> Telemetry {
         Telemetry::default()
     }
-    /// What a job may be.
+    /// Returns the configured job limits.
     fn job_limits(&self) -> JobLimits {
         JobLimits::default()
     }
-    /// Why a text is no template; nothing when it is one.
+    /// Returns the syntax error of a template, if any.
     fn template_error(
         &self,
         _name: &str,
@@ -60,37 +60,37 @@ pub trait Facts: Send + Sync {
     ) -> Option<String> {
         None
     }
-    /// Why no node can run a task of this driver with this `config`; nothing when one may.
+    /// Returns the error in a task's driver `config` that would fail on every node, if any.
     fn config_error(&self, _driver: &str, _config: &Map<String, Value>) -> Option<String> {
         None
     }
-    /// What the agent logs from now on, down to `least`; nothing when it has no log.
+    /// Streams new log lines at the given level or more severe. Empty if the agent has no log.
     fn log(&self, _least: tracing::Level) -> BoxStream<'static, Bytes> {
         futures::stream::empty().boxed()
     }
 }
 
-/// Access control. Without it whoever reaches the API may do everything.
+/// ACL settings. With ACLs disabled, every caller has full access.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Acl {
-    /// How long tokens may live that end.
+    /// Bounds on the TTL of tokens that expire.
     pub lifetime: Lifetime,
 }
 
-/// What every route can reach. Cheap to clone.
+/// Dependencies shared by all handlers. Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
-    /// The servers, when this agent is one.
+    /// The server, if this agent runs one.
     pub server: Option<Server>,
-    /// The state, when this agent is a server.
+    /// The state, if this agent is a server.
     pub watch: Option<Watch>,
-    /// The node, when this agent is a client.
+    /// The local node, if this agent is a client.
     pub local: Option<Arc<dyn Local>>,
-    /// Other agents, when this one speaks to any.
+    /// Forwards requests to other agents, if RPC is enabled.
     pub others: Option<Arc<dyn Others>>,
-    /// What the agent tells of itself.
+    /// Information about this agent.
     pub facts: Arc<dyn Facts>,
-    /// Access control, where this agent's configuration wants it.
+    /// ACL settings, if this agent's configuration enables ACLs.
     pub acl: Option<Acl>,
 }
 
@@ -104,7 +104,7 @@ impl fmt::Debug for Context {
 }
 
 impl Context {
-    /// Access control, where it is on: here, or with any server of the cluster.
+    /// Returns the ACL settings if ACLs are enabled on this agent or on any server of the cluster.
     pub(crate) fn acl(&self) -> Option<Acl> {
         let is_on = || {
             self.server.as_ref().is_some_and(Server::has_acl)
@@ -113,26 +113,26 @@ impl Context {
         self.acl.or_else(|| is_on().then(Acl::default))
     }
 
-    /// The servers, or why this agent cannot answer.
+    /// Returns the server, or a 501 if this agent runs none.
     pub(crate) fn server(&self) -> Result<&Server, HttpError> {
         self.server.as_ref().ok_or_else(|| HttpError::not_here("server is not enabled"))
     }
 
-    /// The watch on the state, or why this agent cannot answer.
+    /// Returns the state watch, or a 501 if this agent is not a server.
     pub(crate) fn watch(&self) -> Result<&Watch, HttpError> {
         self.watch.as_ref().ok_or_else(|| HttpError::not_here("server is not enabled"))
     }
 
-    /// The current state.
+    /// Returns the current state snapshot.
     pub(crate) fn state(&self) -> Result<Arc<State>, HttpError> {
         self.watch().map(Watch::state)
     }
 
-    /// The node, or why this agent cannot answer.
+    /// Returns the local node, or a 501 if this agent is not a client.
     pub(crate) fn local(&self) -> Result<&dyn Local, HttpError> {
         self.local.as_deref().ok_or_else(|| {
             HttpError::not_here(match &self.server {
-                Some(_) => "client is not enabled: name a node with `node_id`",
+                Some(_) => "client is not enabled: select a node with `node_id`",
                 None => "client is not enabled",
             })
         })

@@ -1,4 +1,4 @@
-//! ◇ From a kind of error to a status code and Nomad's plain text; no other file knows a status code.
+//! Maps errors to status codes and Nomad's plain-text messages.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -8,21 +8,21 @@ use stead_sys::error::{self, Kind};
 
 use super::middleware::forward::Unanswered;
 
-/// What is answered instead of what was asked for.
+/// An error response.
 #[derive(Debug)]
 pub(crate) struct HttpError {
     status: StatusCode,
     text: String,
-    /// More than Nomad says.
+    /// Detail that Nomad does not send, returned in the `X-Stead-Reason` header.
     reason: Option<String>,
 }
 
-/// Why a request was denied: clients match the text, so this goes beside it.
+/// Carries the reason for a denial. It is a header because clients match the body text.
 const REASON: HeaderName = HeaderName::from_static("x-stead-reason");
-/// The reason of a server that has waited for a leader as long as is of use.
+/// Reason sent by a server that has stopped waiting for a leader.
 const LOST: &str = "lost";
 
-/// Whether another agent could not help because there is no leader, for all that it can know.
+/// Returns whether another agent rejected a forwarded request because its cluster has lost quorum.
 pub fn says_lost<T>(refused: &Response<T>) -> bool {
     refused.headers().get(REASON).is_some_and(|reason| reason == LOST)
 }
@@ -32,8 +32,8 @@ impl HttpError {
         Self { status, text: text.into(), reason: None }
     }
 
-    /// With the code of that kind. Nomad: what the servers refuse is 500 unless they said otherwise, so an
-    /// invalid job is; what the HTTP layer itself refuses is 400 ([`HttpError::bad_request`]).
+    /// Uses Nomad's status for the error kind. Server errors, including an invalid job, are 500 by
+    /// default. Requests that the HTTP layer itself rejects use [`HttpError::bad_request`].
     pub(crate) fn of(kind: Kind, text: impl Into<String>) -> Self {
         let status = match kind {
             Kind::Invalid | Kind::Conflict | Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
@@ -44,7 +44,7 @@ impl HttpError {
         Self::new(status, text)
     }
 
-    /// With the code that says what it is, on routes that Nomad does not have.
+    /// Uses the conventional status for the error kind. For routes that Nomad does not have.
     pub(crate) fn ours(kind: Kind, text: impl Into<String>) -> Self {
         let status = match kind {
             Kind::Invalid => StatusCode::BAD_REQUEST,
@@ -57,35 +57,34 @@ impl HttpError {
         Self::new(status, text)
     }
 
-    /// Whether who asked may not have it.
+    /// Returns whether the status is 401 or 403.
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self.status, StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED)
     }
 
-    /// What is said.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
-    /// 403, in the words that clients match.
+    /// 403, with the text that clients match.
     pub(crate) fn denied(denied: &Denied) -> Self {
         let reason = Some(denied.to_string());
         Self { reason, ..Self::of(Kind::Denied, "Permission denied") }
     }
 
-    /// What another agent answered instead.
+    /// Relays an error response from another agent.
     pub(crate) fn passed_on(status: StatusCode, headers: &HeaderMap, text: String) -> Self {
         let reason = headers.get(REASON).and_then(|reason| reason.to_str().ok());
         Self { status, text, reason: reason.map(str::to_owned) }
     }
 
-    /// An error of another room, with its causes.
+    /// Uses the error's message and its chain of causes.
     pub(crate) fn from_error(kind: Kind, error: &(dyn std::error::Error + 'static)) -> Self {
         Self::of(kind, error::chain(error))
     }
 
-    /// What the servers refuse to write. Nomad: 500, also when something is not there.
-    #[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
+    /// Maps a failed write. As in Nomad, "not found" is a 500 too.
+    #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
     pub(crate) fn refused(error: ServerError) -> Self {
         match error.kind() {
             Kind::NotFound => Self::from_error(Kind::Internal, &error),
@@ -93,64 +92,64 @@ impl HttpError {
         }
     }
 
-    /// That another agent did not answer.
-    #[expect(clippy::needless_pass_by_value, reason = "as `map_err` gives it")]
+    /// Maps a failure to forward the request.
+    #[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
     pub(crate) fn unanswered(error: Unanswered) -> Self {
         Self::from_error(Kind::Unavailable, &error)
     }
 
-    /// The same text as 500.
+    /// Changes the status to 500.
     pub(crate) fn into_internal(self) -> Self {
         Self { status: StatusCode::INTERNAL_SERVER_ERROR, ..self }
     }
 
-    /// The same text as 404.
+    /// Changes the status to 404.
     pub(crate) fn into_missing(self) -> Self {
         Self { status: StatusCode::NOT_FOUND, ..self }
     }
 
-    /// 404 without a word, as a path that leads nowhere.
+    /// 404 with an empty body, for an unknown path.
     pub(crate) fn nowhere() -> Self {
         Self::new(StatusCode::NOT_FOUND, "")
     }
 
-    /// 400: the request itself cannot be understood.
+    /// 400: the request is malformed.
     pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, text)
     }
 
-    /// 404 with a text.
+    /// 404 with a message.
     pub(crate) fn not_found(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, text)
     }
 
-    /// 401: nobody said who asks.
+    /// 401: the request has no token.
     pub(crate) fn unauthorized() -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "Unauthorized")
     }
 
-    /// 405, as Nomad says it.
+    /// 405, with Nomad's text.
     pub(crate) fn method() -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "Invalid method")
     }
 
-    /// 415: it is not told in that form.
+    /// 415: the requested format is not available.
     pub(crate) fn unsupported(text: impl Into<String>) -> Self {
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
     }
 
-    /// 421: nothing was done, and another agent may know better. Said to agents only.
+    /// 421: the request was not executed and can be retried on another server. Sent only to agents.
     pub(crate) fn misdirected(text: String, is_lost: bool) -> Self {
         let reason = is_lost.then(|| LOST.to_owned());
         Self { reason, ..Self::new(StatusCode::MISDIRECTED_REQUEST, text) }
     }
 
-    /// 501: a later version will.
+    /// 501: the feature is not implemented.
     pub(crate) fn later(what: &str) -> Self {
-        Self::not_here(format!("{what}: not possible in this version"))
+        Self::not_here(format!("{what}: not supported in this version"))
     }
 
-    /// 501: this agent is no client, or no server.
+    /// 501: this agent lacks the role or edition that the route needs.
     pub(crate) fn not_here(text: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, text)
     }

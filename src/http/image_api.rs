@@ -1,4 +1,4 @@
-//! ◇ What `/v1/client/images` asks of a node's store of images. The agent implements it.
+//! The interface to the node's image store behind `/v1/client/images`. `agent` implements it.
 
 use std::fmt;
 
@@ -9,48 +9,48 @@ use serde::{Deserialize, Serialize};
 
 use super::node_api::LocalResult;
 
-/// A task that an image is kept for.
+/// A task that uses an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ImageUser {
-    /// The allocation.
+    /// Allocation ID.
     #[serde(rename = "AllocID")]
     pub alloc: String,
-    /// Its job.
+    /// Job ID.
     #[serde(rename = "JobID")]
     pub job: String,
-    /// The task.
+    /// Task name.
     #[serde(rename = "Task")]
     pub task: String,
 }
 
-/// An image of the node.
+/// An image in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageInfo {
-    /// `sha256:…`, of its configuration.
+    /// Digest of the image configuration, as `sha256:…`.
     #[serde(rename = "ID")]
     pub id: String,
-    /// What leads to it; empty when a later pull has taken its names.
+    /// References that resolve to the image. Empty if later pulls moved all of them.
     pub references: Vec<String>,
-    /// Uncompressed bytes, layers that are shared with others included.
+    /// Uncompressed size in bytes, including shared layers.
     pub size: u64,
-    /// How many.
+    /// Number of layers.
     pub layers: usize,
-    /// Whether it is kept for a task, or for somebody who is at work with it.
+    /// Whether a task or an operation in progress holds the image.
     pub in_use: bool,
-    /// For which tasks.
+    /// Tasks that hold the image.
     pub users: Vec<ImageUser>,
 }
 
-/// Who to be at a registry.
+/// Registry credentials.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RegistryAuth {
-    /// The user's name.
+    /// User name.
     pub username: String,
-    /// The password, or an access token in its place.
+    /// Password or access token.
     pub password: String,
-    /// A bearer token that the registry takes, in place of both.
+    /// Bearer token, used instead of the user name and password.
     pub token: String,
 }
 
@@ -60,99 +60,101 @@ impl fmt::Debug for RegistryAuth {
     }
 }
 
-/// `PUT /v1/client/images/pull`.
+/// Body of `PUT /v1/client/images/pull`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PullRequest {
-    /// The image, as jobs name it.
+    /// Image reference, as written in jobs.
     pub reference: String,
-    /// `os/architecture[/variant]`; empty for the machine's own.
+    /// `os/architecture[/variant]`. Empty for the host's platform.
     pub platform: String,
-    /// As the agent's configuration says when there is none.
+    /// Credentials. Defaults to those in the agent's configuration.
     pub auth: Option<RegistryAuth>,
 }
 
-/// How far a layer is.
+/// Download stage of a layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LayerStage {
-    /// It was there before.
+    /// Already in the store.
     Present,
-    /// It is being fetched and unpacked.
+    /// Being downloaded and unpacked.
     Pulling,
-    /// It has come.
+    /// Downloaded and unpacked.
     Done,
 }
 
-/// A layer on its way.
+/// Download progress of a layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LayerProgress {
-    /// `sha256:…`, of the uncompressed layer.
+    /// Digest of the uncompressed layer, as `sha256:…`.
     #[serde(rename = "ID")]
     pub id: String,
-    /// How far it is.
+    /// Current stage.
     pub stage: LayerStage,
-    /// Compressed bytes that have come.
+    /// Compressed bytes received.
     pub bytes: u64,
-    /// Of so many, where that is known.
+    /// Total compressed bytes, if known.
     pub total: Option<u64>,
 }
 
-/// What is told of a pull. One JSON object on a line of its own, with one key: `Layers`, `Layer`, `Images`. The last
-/// is `Images`, or `Error` where it went wrong.
+/// A progress event of a pull or load, sent as one line of JSON with a single key. The last line is
+/// `Images`, or `Error` on failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub enum ImageEvent {
-    /// An image has so many layers.
+    /// Number of layers in the image.
     Layers(usize),
-    /// A layer is so far.
+    /// Progress of one layer.
     Layer(LayerProgress),
-    /// It is done: these are in the store.
+    /// Success, with the images now in the store.
     Images(Vec<ImageInfo>),
 }
 
-/// Events as they come; dropping it gives the work up.
+/// A stream of events. Dropping it cancels the operation.
 pub type ImageEvents = BoxStream<'static, LocalResult<ImageEvent>>;
 
-/// An archive as it comes.
+/// A streamed image archive.
 pub type Archive = BoxStream<'static, std::io::Result<Bytes>>;
 
-/// What was removed.
+/// Result of a removal or garbage collection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RemovedImages {
-    /// Ids of images that are no more; none when only a name was taken away.
+    /// IDs of the deleted images. Empty if only a reference was removed.
     pub images: Vec<String>,
-    /// How many layers went with them.
+    /// Number of deleted layers.
     pub layers: usize,
-    /// Their uncompressed bytes.
+    /// Uncompressed size of the deleted layers, in bytes.
     pub bytes: u64,
 }
 
-/// The images of a node.
+/// The image store of a node.
 pub trait Images: fmt::Debug + Send + Sync {
-    /// Every image.
+    /// Lists all images.
     fn list(&self) -> Vec<ImageInfo>;
-    /// Fetches an image. What goes wrong before there is something to tell is an error of its own, not of the stream.
+    /// Pulls an image. A failure before the first event is returned directly and not through the
+    /// stream.
     fn pull(&self, request: PullRequest) -> BoxFuture<'_, LocalResult<ImageEvents>>;
-    /// Takes the images of an archive or a layout directory of the node's machine.
+    /// Imports an archive or OCI layout directory from the node's filesystem.
     fn load<'a>(
         &'a self,
         path: &'a str,
         name: Option<&'a str>,
     ) -> BoxFuture<'a, LocalResult<ImageEvents>>;
-    /// Takes the images of an archive that is sent.
+    /// Imports an uploaded archive.
     fn receive<'a>(
         &'a self,
         archive: Archive,
         name: Option<&'a str>,
     ) -> BoxFuture<'a, LocalResult<ImageEvents>>;
-    /// Takes a name away, and with its last name the image. Refused while a task uses it.
+    /// Removes a reference, and the image with its last reference. Fails while a task uses the
+    /// image.
     fn remove<'a>(
         &'a self,
         image: &'a str,
         platform: Option<&'a str>,
     ) -> BoxFuture<'a, LocalResult<RemovedImages>>;
-    /// Removes every image that nobody uses.
+    /// Removes all unused images.
     fn gc(&self) -> BoxFuture<'_, LocalResult<RemovedImages>>;
 }

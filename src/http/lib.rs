@@ -1,16 +1,16 @@
-//! ◇ The server side of the API, one file per resource.
+//! The HTTP API server.
 //!
-//! A request comes in through [`router`], which knows the paths; each resource's file reads its parameters,
-//! asks the state (a snapshot, perhaps waited for: [`read`]) or the servers, and answers in Nomad's JSON
-//! ([`view`], [`mod@answer`]). Errors are Nomad's plain texts; only [`error`] knows a status code. Nothing is
-//! decided here about jobs or nodes: that is `api`'s, `server`'s and the scheduler's.
+//! [`router`] passes each request through the middleware, which forwards it or authorizes it, and
+//! then calls a handler in `v1`. Handlers read a state snapshot or call the server, and respond in
+//! Nomad's JSON. Errors use Nomad's plain-text messages. Decisions about jobs and nodes belong to
+//! `api`, `server` and the scheduler.
 //!
-//! Nobody gets an answer who may not have it: every request passes [`admission`], and the table of [`rights`] says what
-//! each route asks for. One that the table does not know is for management tokens only.
+//! Every request is authorized. A route without a listed permission requires a management token.
 //!
-//! Any agent answers everything: what it cannot know itself ([`subject`]) goes on to one that does ([`onward`]).
+//! Any agent accepts any request, and forwards those that it cannot serve itself.
 //!
-//! Nomad: job IDs may hold slashes, so below `/v1/job/` a path is read from its end; POST and PUT are the same.
+//! As in Nomad, POST and PUT are equivalent, and job IDs may contain slashes, so paths below
+//! `/v1/job/` are matched from the end.
 #![doc = include_str!("api.md")]
 
 mod admin_socket;
@@ -55,16 +55,16 @@ pub use task_api::serve_tasks;
 use tower::ServiceExt as _;
 pub use v1::metrics::Telemetry;
 
-/// The routes.
+/// Builds the API router.
 pub fn router(cx: Context) -> Router {
     Router::new()
         .fallback(handle)
         .layer(tower_http::compression::CompressionLayer::new().compress_when(serve::WholeAnswers))
-        // It is cloned several times for each request.
+        // The state is cloned several times per request.
         .with_state(Arc::new((cx, Bodies::default())))
 }
 
-/// Answers a request that another agent passed on.
+/// Handles a request that another agent forwarded.
 pub async fn answer(routes: &Router, mut request: Request<Body>, station: Station) -> Response {
     request.extensions_mut().insert(station);
     let Ok(response) = routes.clone().oneshot(request).await;
@@ -105,19 +105,20 @@ async fn route((cx, bodies): (&Context, &Bodies), request: Request<Body>, path: 
         };
     }
     if path.starts_with("/ui") {
-        let text = "stead has no web interface yet; `stead status` shows what runs\n";
+        let text = "stead has no web UI yet; run `stead status` to list jobs\n";
         return Err(HttpError::of(Kind::NotFound, text));
     }
     let Some(path) = path.strip_prefix("/v1/") else {
         return Err(HttpError::nowhere());
     };
     if let Some(region) = query.given("region").filter(|region| *region != cx.facts.region()) {
-        tracing::debug!(region, "asked of a region that is not here");
+        tracing::debug!(region, "request for an unknown region");
         return Err(HttpError::of(Kind::Internal, "No path to region"));
     }
     let is_long = matches!(path, "client/images/load" | "operator/snapshot");
     if is_long && matches!(method, Method::PUT | Method::POST) {
-        // As large as images or the state are, so it is not read here: it goes on as it comes.
+        // Image archives and snapshots can be very large, so the body is streamed instead of
+        // buffered.
         let subject = Subject::of(&method, path, &query, &Bytes::new());
         let whom = middleware::forward::whom(cx, &request, &subject);
         let (parts, body) = request.into_parts();
@@ -140,7 +141,7 @@ async fn route((cx, bodies): (&Context, &Bodies), request: Request<Body>, path: 
     }
     let subject = Subject::of(&method, path, &query, request.body());
     if let Some(response) = middleware::forward::elsewhere(cx, &request, &subject).await? {
-        // A server that passed it on to an agent without one guards it there.
+        // When a server forwards to a client-only agent, the server re-checks the token.
         let is_guarded = cx.server.is_none();
         return if is_guarded { Ok(response) } else { guarded(cx, &request, path, response).await };
     }
@@ -163,7 +164,8 @@ async fn route((cx, bodies): (&Context, &Bodies), request: Request<Body>, path: 
     guarded(cx, &request, path, response).await
 }
 
-/// A log or file that is followed ends with the right to read it. Looked at by the server that knows the token.
+/// Closes a followed log or file when the caller loses access. Runs on the server that can resolve
+/// the token.
 async fn guarded(cx: &Context, request: &Request<Bytes>, path: &str, answer: Response) -> Answer {
     let is_followed = path.starts_with("client/fs/logs/") || path.starts_with("client/fs/stream/");
     if !is_followed || cx.acl().is_none() {
@@ -173,7 +175,7 @@ async fn guarded(cx: &Context, request: &Request<Bytes>, path: &str, answer: Res
     Ok(Standing::of_guest(cx, &query, request.uri()).guard(answer))
 }
 
-/// The request with its body, and the room that this takes while it is answered.
+/// Buffers the request body. The permit accounts for its memory until it is dropped.
 async fn whole(
     (cx, bodies): (&Context, &Bodies),
     request: Request<Body>,
@@ -187,7 +189,7 @@ async fn whole(
     Ok((head.map(|()| sent), room))
 }
 
-/// What is answered from the state or by the servers.
+/// Dispatches the routes that read the state or call the server.
 async fn servers_route(
     cx: &Context,
     method: &Method,

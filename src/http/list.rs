@@ -1,4 +1,4 @@
-//! ◆ Lists: filter, order, pages.
+//! Filtering, ordering and pagination of lists. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 use stead_api::filter::{Filter, Shape};
@@ -6,17 +6,17 @@ use stead_api::filter::{Filter, Shape};
 use super::error::HttpError;
 use super::query::Query;
 
-/// A page of a list and where the next begins.
+/// One page of a list.
 #[derive(Debug)]
 pub(crate) struct Page<N> {
-    /// The rows.
     pub(crate) rows: Vec<N>,
-    /// The key of the first row that is not in it.
+    /// Key of the first row of the next page.
     pub(crate) next: Option<String>,
 }
 
-/// Filters, turns around and cuts `rows`, which come in ascending order, each with its key.
-/// Keys are what `next_token` names; they are compared as text. `whole` is what a filter sees of a row.
+/// Filters, reverses and paginates `rows`, which must be in ascending order of their keys.
+/// `next_token` names a key. `filter_view` returns the JSON that a filter expression is evaluated
+/// on.
 pub(crate) fn page<N>(
     query: &Query,
     rows: Vec<(String, N)>,
@@ -26,13 +26,14 @@ pub(crate) fn page<N>(
     if let Some(text) = query.given("filter") {
         rows = filtered(text, rows, whole)?;
     }
-    // Nomad: a flag that cannot be read is as if it were not there.
+    // As in Nomad, an invalid value is ignored.
     let reverse = query.flag("reverse", false).unwrap_or_default();
     if reverse {
         rows.reverse();
     }
     if let Some(token) = query.given("next_token") {
-        // A page begins with the row that the token names, or where it would stand when that has gone.
+        // The page starts at the row that the token names, or at its successor if that row was
+        // deleted.
         let from = rows.iter().position(|(key, _)| key == token).or_else(|| {
             rows.iter().position(|(key, _)| {
                 if reverse { place(key) <= place(token) } else { place(key) >= place(token) }
@@ -49,13 +50,13 @@ pub(crate) fn page<N>(
     Ok(Page { rows: rows.into_iter().map(|(_, row)| row).collect(), next })
 }
 
-/// Where a key stands: those that begin with an index are ordered by it as a number.
+/// Returns the sort order of a key. A leading Raft index is compared as a number.
 fn place(key: &str) -> (u64, &str) {
     let numbered = key.split_once('.').and_then(|(index, id)| Some((index.parse().ok()?, id)));
     numbered.unwrap_or((0, key))
 }
 
-/// The rows that match a filter expression.
+/// Returns the rows that match a filter expression.
 pub(crate) fn filtered<N>(
     text: &str,
     rows: Vec<(String, N)>,

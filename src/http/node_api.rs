@@ -1,4 +1,4 @@
-//! ◇ What routes below `/v1/client/` ask of the node that this agent is. The agent implements it.
+//! The interface to the local node behind the `/v1/client/` routes. `agent` implements it.
 
 use std::fmt;
 
@@ -15,145 +15,146 @@ use tokio::sync::mpsc;
 
 use super::image_api::Images;
 
-/// What a node answers.
+/// Result of a node operation.
 pub type LocalResult<T> = Result<T, NodeApiError>;
 
-/// A file of an allocation.
+/// Metadata of a file in an allocation directory.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FileInfo {
-    /// Its name.
+    /// File name.
     pub name: String,
     /// Whether it is a directory.
     pub is_dir: bool,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// As `ls` shows it.
+    /// Mode string, as printed by `ls -l`.
     pub file_mode: String,
-    /// RFC 3339.
+    /// Modification time, in RFC 3339 format.
     pub mod_time: String,
-    /// What it seems to hold; only of a single file.
+    /// Detected content type. Empty in directory listings.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub content_type: String,
 }
 
-/// From where a file or log is read.
+/// Start position for reading a file or log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// So many bytes after the beginning.
+    /// Offset in bytes from the start.
     Start(u64),
-    /// So many bytes before the end.
+    /// Offset in bytes before the end.
     End(u64),
 }
 
-/// What is asked of a node about an allocation, or done to it. The answer is JSON in Nomad's form, null where there is
-/// nothing to say.
+/// An operation on an allocation. The result is JSON in Nomad's format, or null if the operation
+/// has none.
 #[derive(Debug, Clone)]
 pub enum AllocRequest {
-    /// The files of a directory below the allocation's: a list of [`FileInfo`].
+    /// Lists a directory. Returns a list of [`FileInfo`].
     Ls {
-        /// The directory.
+        /// Path relative to the allocation directory.
         path: String,
     },
-    /// One file: a [`FileInfo`].
+    /// Returns the [`FileInfo`] of one file.
     Stat {
-        /// The file.
+        /// Path relative to the allocation directory.
         path: String,
     },
-    /// What it uses, or one of its tasks: `AllocResourceUsage`.
+    /// Returns resource usage as `AllocResourceUsage`.
     Stats {
-        /// The task.
+        /// Task name, or `None` for all tasks.
         task: Option<String>,
     },
-    /// What its checks found last: `AllocCheckStatus`, by id.
+    /// Returns the latest `AllocCheckStatus` of each check, by ID.
     Checks,
-    /// Starts a task again, or all that run.
+    /// Restarts running tasks.
     Restart {
-        /// The task.
+        /// Task name, or `None` for all running tasks.
         task: Option<String>,
     },
-    /// Starts all tasks again, whatever they do.
+    /// Restarts all tasks, including those that have exited.
     RestartAll,
-    /// Signals a task, or all.
+    /// Sends a signal to tasks.
     Signal {
-        /// The task.
+        /// Task name, or `None` for all tasks.
         task: Option<String>,
-        /// The signal.
+        /// Signal name.
         signal: String,
     },
-    /// Removes what it left, if it has ended.
+    /// Garbage-collects the allocation if it is terminal.
     Collect,
 }
 
-/// What is asked of a node about itself. The answer is as for an [`AllocRequest`].
+/// An operation on the node. The result is JSON, as for [`AllocRequest`].
 #[derive(Debug, Clone)]
 pub enum NodeRequest {
-    /// What its machine uses: `HostStats`.
+    /// Returns host resource usage as `HostStats`.
     Stats,
-    /// Changes its metadata, and tells all of it: `Meta`, of which `Static` is configured and `Dynamic` is not.
+    /// Applies a metadata change. Returns the merged `Meta`, the configured `Static` and the
+    /// `Dynamic` overrides.
     Metadata(MetaChange),
-    /// Removes every allocation that has ended.
+    /// Garbage-collects all terminal allocations.
     Collect,
 }
 
-/// What is read of an allocation, in pieces.
+/// A streamed read from an allocation.
 #[derive(Debug, Clone)]
 pub enum ReadRequest {
-    /// A part of a file.
+    /// Reads a byte range of a file.
     File {
-        /// The file.
+        /// Path relative to the allocation directory.
         path: String,
-        /// Where the part begins.
+        /// Start offset in bytes.
         offset: u64,
-        /// Its length at most.
+        /// Maximum length in bytes.
         limit: Option<u64>,
     },
-    /// A file from an origin on.
+    /// Streams a file.
     Stream {
-        /// The file.
+        /// Path relative to the allocation directory.
         path: String,
-        /// From where.
+        /// Start position.
         origin: Origin,
-        /// Whether to go on as more is written.
+        /// Whether to keep streaming as the file grows.
         follow: bool,
     },
-    /// A task's log, across its files.
+    /// Streams a task's log across rotated files.
     Log {
-        /// The task.
+        /// Task name.
         task: String,
-        /// Whether stderr is meant.
+        /// Whether to read stderr instead of stdout.
         stderr: bool,
-        /// From where.
+        /// Start position.
         origin: Origin,
-        /// Whether to go on as more is written.
+        /// Whether to keep streaming as the log grows.
         follow: bool,
     },
 }
 
-/// A piece of a file.
+/// A chunk of a file.
 #[derive(Debug, Clone, Default)]
 pub struct Piece {
-    /// The file's name below the allocation's directory.
+    /// Path relative to the allocation directory.
     pub file: String,
-    /// Where in it the piece ends.
+    /// File offset of the end of the chunk.
     pub offset: u64,
-    /// The bytes.
+    /// Contents.
     pub data: Bytes,
-    /// `file deleted`, `file truncated`, or nothing.
+    /// `file deleted`, `file truncated` or empty.
     pub event: String,
 }
 
-/// Pieces as they come; dropping it ends the reading.
+/// A stream of chunks. Dropping it stops the read.
 pub type Pieces = BoxStream<'static, LocalResult<Piece>>;
 
-/// What a command in a task is told.
+/// Input to an exec session.
 #[derive(Debug)]
 pub enum ExecInput {
-    /// For its stdin.
+    /// Data for stdin.
     Stdin(Bytes),
-    /// Its stdin ends.
+    /// Closes stdin.
     Close,
-    /// Its terminal has this size now.
+    /// Resizes the terminal.
     Resize {
         /// Columns.
         width: u16,
@@ -162,54 +163,54 @@ pub enum ExecInput {
     },
 }
 
-/// What a command in a task tells.
+/// Output of an exec session.
 #[derive(Debug)]
 pub enum ExecOutput {
-    /// From its stdout.
+    /// Data from stdout.
     Stdout(Bytes),
-    /// From its stderr.
+    /// Data from stderr.
     Stderr(Bytes),
-    /// It ended with this code.
+    /// The command exited with this code.
     Exited(i32),
 }
 
-/// A command that runs in a task.
+/// A command running in a task.
 #[derive(Debug)]
 pub struct ExecSession {
-    /// What it is told. Dropping it closes its stdin.
+    /// Input channel. Dropping it closes stdin.
     pub input: mpsc::Sender<ExecInput>,
-    /// What it tells; the last is that it ended, or why it could not run.
+    /// Output channel. The last item is the exit code or an error.
     pub output: mpsc::Receiver<LocalResult<ExecOutput>>,
 }
 
-/// What a command is to be.
+/// A command to run in a task.
 #[derive(Debug, Clone)]
 pub struct ExecRequest {
-    /// The task.
+    /// Task name.
     pub task: String,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// Whether it gets a terminal.
+    /// Whether to allocate a terminal.
     pub tty: bool,
 }
 
-/// A node, as the API needs it.
+/// The operations that the API needs from the local node.
 pub trait Local: fmt::Debug + Send + Sync {
-    /// Whether it is that node.
+    /// Returns whether `node` is this node.
     fn is(&self, node: &NodeId) -> bool;
-    /// Whether that allocation is on it.
+    /// Returns whether the allocation is on this node.
     fn has(&self, alloc: &AllocId) -> bool;
-    /// Asks about an allocation.
+    /// Runs an operation on an allocation.
     fn alloc(&self, id: AllocId, request: AllocRequest) -> BoxFuture<'_, LocalResult<Value>>;
-    /// Asks about the node itself.
+    /// Runs an operation on the node.
     fn node(&self, request: NodeRequest) -> BoxFuture<'_, LocalResult<Value>>;
-    /// Reads files and logs of an allocation.
+    /// Streams a file or log of an allocation.
     fn read(&self, alloc: AllocId, request: ReadRequest) -> BoxFuture<'_, LocalResult<Pieces>>;
     /// Runs a command in a task of an allocation.
     fn exec(&self, alloc: AllocId, request: ExecRequest)
     -> BoxFuture<'_, LocalResult<ExecSession>>;
-    /// What monitoring keeps of it.
+    /// Returns the node's metrics.
     fn gauges(&self) -> BoxFuture<'_, LocalResult<Vec<Gauge>>>;
-    /// Its images, or why there are none.
+    /// Returns the image store, or an error if the node has none.
     fn images(&self) -> LocalResult<&dyn Images>;
 }

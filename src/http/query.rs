@@ -1,4 +1,5 @@
-//! ◆ The parameters that many routes share: namespace, prefix, paging, filter, and how long to wait.
+//! Query parameters shared by many routes: namespace, prefix, pagination, filter and blocking.
+//! Pure: no I/O, clock or randomness.
 
 use std::time::Duration;
 
@@ -8,29 +9,30 @@ use stead_model::acl::{Access, Right, Secret};
 use super::error::HttpError;
 use super::middleware::permissions::Seen;
 
-/// The longest a blocking query waits, and what it waits unless told otherwise.
+/// Default and maximum wait of a blocking query.
 const MAX_WAIT: Duration = Duration::from_mins(5);
 
-/// A request's parameters.
+/// The query parameters of a request, and its caller.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Query {
     pairs: Vec<(String, String)>,
     asker: Asker,
 }
 
-/// Who asks. Before somebody looked it is one who may do nothing.
+/// The authenticated caller. The default has no permissions, so an unauthorized request sees
+/// nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Asker {
-    /// What that one may do.
+    /// The caller's compiled ACL.
     pub(crate) access: Access,
-    /// What lets that one see a row of the answer.
+    /// The permission needed to see a row of the response.
     pub(crate) seen: Seen,
-    /// What that one showed; empty for nothing.
+    /// The caller's token. Empty if there is none.
     pub(crate) token: Secret,
 }
 
 impl Query {
-    /// Reads the text after `?`.
+    /// Parses a query string.
     pub(crate) fn parse(text: &str) -> Self {
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -39,67 +41,66 @@ impl Query {
         Self { pairs: pairs.collect(), ..Self::default() }
     }
 
-    /// The same, asked by somebody.
+    /// Attaches the caller.
     pub(crate) fn by(self, asker: Asker) -> Self {
         Self { asker, ..self }
     }
 
-    /// Who asks.
     pub(crate) fn asker(&self) -> &Asker {
         &self.asker
     }
 
-    /// Whether who asks may do that too.
+    /// Returns whether the caller has a permission.
     pub(crate) fn allows(&self, right: Right<'_>) -> bool {
         self.asker.access.allows(right)
     }
 
-    /// Refuses unless who asks may do that too.
+    /// Fails with a 403 unless the caller has a permission.
     pub(crate) fn allow(&self, right: Right<'_>) -> Result<(), HttpError> {
         self.asker.access.check(right).map_err(|denied| HttpError::denied(&denied))
     }
 
-    /// Whether who asks may see what is in `namespace`.
+    /// Returns whether the caller may see rows in `namespace`.
     pub(crate) fn sees(&self, namespace: &str) -> bool {
         self.allows(self.asker.seen.right(namespace))
     }
 
-    /// Every value of a parameter that may come more than once.
+    /// Returns all values of a repeatable parameter.
     pub(crate) fn all(&self, key: &str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(known, _)| known == key).map(|(_, value)| value.as_str())
     }
 
-    /// A parameter that comes twice counts once, the first time.
+    /// Returns the first value of a parameter.
     fn first(&self, key: &str) -> Option<&str> {
         self.all(key).next()
     }
 
-    /// A parameter; empty when it is not there.
+    /// Returns a parameter, or an empty string if it is absent.
     pub(crate) fn text(&self, key: &str) -> &str {
         self.first(key).unwrap_or_default()
     }
 
-    /// A parameter that was given and is not empty.
+    /// Returns a parameter if it is present and not empty.
     pub(crate) fn given(&self, key: &str) -> Option<&str> {
         self.first(key).filter(|value| !value.is_empty())
     }
 
-    /// The namespace; `default` unless given.
+    /// Returns the requested namespace, or `default`.
     pub(crate) fn namespace(&self) -> &str {
         self.given("namespace").unwrap_or("default")
     }
 
-    /// Whether `namespace` is one that was asked for; `*` asks for all.
+    /// Returns whether the request selects `namespace`. `*` selects all.
     pub(crate) fn names(&self, namespace: &str) -> bool {
         self.namespace() == "*" || self.namespace() == namespace
     }
 
-    /// Whether `namespace` is one that was asked for by somebody who may see what is in it.
+    /// Returns whether the request selects `namespace` and the caller may see its rows.
     pub(crate) fn wants_namespace(&self, namespace: &str) -> bool {
         self.names(namespace) && self.sees(namespace)
     }
 
-    /// A flag that is true when it is there without a value, or with a true one.
+    /// Parses a boolean parameter. A parameter without a value is true.
     pub(crate) fn flag(&self, key: &str, default: bool) -> Result<bool, HttpError> {
         let Some(value) = self.first(key) else { return Ok(default) };
         match value {
@@ -112,7 +113,7 @@ impl Query {
         }
     }
 
-    /// A whole number.
+    /// Parses an integer parameter.
     pub(crate) fn number(&self, key: &str) -> Result<Option<i64>, HttpError> {
         self.given(key)
             .map(|text| {
@@ -125,7 +126,7 @@ impl Query {
             .transpose()
     }
 
-    /// From which index on an answer is wanted, and how long it is waited for.
+    /// Parses the `index` and `wait` parameters of a blocking query.
     pub(crate) fn wait(&self) -> Result<(u64, Duration), HttpError> {
         let index = match self.given("index") {
             None => 0,
@@ -142,7 +143,7 @@ impl Query {
         Ok((index, wait))
     }
 
-    /// Whether the parameters that every read takes can be read.
+    /// Validates the parameters common to all reads.
     pub(crate) fn check(&self) -> Result<(), HttpError> {
         if self.flag("stale", false).is_err() {
             let text = "Expect `true` or `false` for `stale` query string parameter";
@@ -155,13 +156,13 @@ impl Query {
         Ok(())
     }
 
-    /// Whether JSON is indented.
+    /// Returns whether to indent the JSON response.
     pub(crate) fn is_pretty(&self) -> bool {
         self.first("pretty").is_some_and(|value| value != "0")
     }
 }
 
-/// Undoes percent-encoding and `+`; what is not well formed stays as it is.
+/// Decodes percent-encoding and `+`. Malformed escapes are kept unchanged.
 pub(crate) fn unescape(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

@@ -1,4 +1,4 @@
-//! ◇ An answer: JSON with Nomad's headers.
+//! JSON responses with Nomad's headers.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -17,10 +17,9 @@ const INDEX: HeaderName = HeaderName::from_static("x-nomad-index");
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-nomad-lastcontact");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-nomad-knownleader");
 
-/// What a route returns.
 pub(crate) type Answer = Result<Response, HttpError>;
 
-/// JSON without an index: of the agent, not of the state.
+/// Builds a JSON response without index headers, for data that does not come from the state.
 pub(crate) fn plain<T: Serialize>(query: &Query, value: &T) -> Answer {
     let mut response = Response::new(Body::from(json(query, value)?));
     response
@@ -29,33 +28,33 @@ pub(crate) fn plain<T: Serialize>(query: &Query, value: &T) -> Answer {
     Ok(response)
 }
 
-/// JSON of the state, with the index a client may wait from.
+/// Builds a JSON response with the index for the client's next blocking query.
 pub(crate) fn indexed<T: Serialize>(query: &Query, index: Index, value: &T) -> Answer {
     let mut response = plain(query, value)?;
     state_headers(response.headers_mut(), index);
     Ok(response)
 }
 
-/// An empty answer with an index, for writes that have nothing to say.
+/// Builds an empty response with index headers, for writes without a result.
 pub(crate) fn done(index: Index) -> Response {
     let mut response = Body::empty().into_response();
     state_headers(response.headers_mut(), index);
     response
 }
 
-/// An error with the headers of the state, as Nomad answers a read that found nothing.
+/// Builds a 404 with index headers, as Nomad does for a read that finds nothing.
 pub(crate) fn missing(index: Index, text: &str) -> Response {
     refused(index, HttpError::not_found(text))
 }
 
-/// An error with the headers of the state.
+/// Builds an error response with index headers.
 pub(crate) fn refused(index: Index, error: HttpError) -> Response {
     let mut response = error.into_response();
     state_headers(response.headers_mut(), index);
     response
 }
 
-/// Adds the token of the next page.
+/// Adds the pagination token of the next page, if any.
 pub(crate) fn with_next_token(answer: Answer, token: Option<&str>) -> Answer {
     let mut response = answer?;
     if let Some(token) = token.and_then(|token| HeaderValue::from_str(token).ok()) {
@@ -64,7 +63,7 @@ pub(crate) fn with_next_token(answer: Answer, token: Option<&str>) -> Answer {
     Ok(response)
 }
 
-/// Says how old the state may be that was answered from, where it is said at all.
+/// Sets the staleness headers on a response that has index headers.
 pub(crate) fn stale(headers: &mut HeaderMap, contact: Contact) {
     if let Some(last) = headers.get_mut(LAST_CONTACT) {
         *last = HeaderValue::from(u64::try_from(contact.last.as_millis()).unwrap_or(u64::MAX));
@@ -73,7 +72,7 @@ pub(crate) fn stale(headers: &mut HeaderMap, contact: Contact) {
     }
 }
 
-/// Says what is wrong with a server that answers all the same. Nomad has no such header.
+/// Reports a problem of a server that can still respond. Nomad has no such header.
 pub(crate) fn troubled(headers: &mut HeaderMap, trouble: &str) {
     if let Ok(trouble) = HeaderValue::from_str(trouble) {
         headers.insert("X-Stead-Trouble", trouble);
@@ -92,7 +91,7 @@ fn json<T: Serialize>(query: &Query, value: &T) -> Result<Vec<u8>, HttpError> {
     if !query.is_pretty() {
         return Ok(text);
     }
-    // From the text, so that there is one writer for every noun and not two.
+    // Re-parse the compact form, so that each type needs only one serializer instantiation.
     let value: Value = serde_json::from_slice(&text).map_err(failed)?;
     let mut out = Vec::new();
     let mut serializer =

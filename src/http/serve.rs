@@ -1,4 +1,4 @@
-//! ◇ Serving the routes on a listener until told to stop.
+//! Accepts connections on a listener and serves a router until cancelled.
 
 use std::time::{Duration, Instant};
 
@@ -20,27 +20,28 @@ use tower::ServiceExt as _;
 use super::middleware::conn_limit::{Answer, Guests, Patience, Requests};
 use super::middleware::peer_cred::Caller;
 
-/// How long answers that are being given at the end have to end too.
+/// Time that in-flight responses get to finish at shutdown.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// No head of a request may be longer: the command of `alloc exec` is in it.
+/// Maximum size of a request head. The command of `alloc exec` is in the URL.
 const LONGEST_HEAD: usize = 128 * 1024;
-/// What is told to whoever has too many connections. Nomad: the same status.
+/// Response to an address that is over its connection limit. Nomad uses the same status.
 const TOO_MANY: &str = "HTTP/1.1 429 Too Many Requests\r\nConnection: close\r\n\r\n\
      your address has too many connections to this agent\n";
-/// So long no connection is refused with another line in the log.
+/// Minimum interval between log lines about accept errors.
 const QUIET: Duration = Duration::from_secs(30);
-/// How long it may take to say so. One that is not secured yet does not hear it.
+/// Time limit for writing the 429. It is written in plain text, so a TLS client cannot read it.
 const REFUSAL: Duration = Duration::from_millis(100);
-/// What is told to whoever comes while no descriptor is left …
-const NO_FILES: &str = "the agent can open no more files, and takes no request until some are closed: \
-     raise `LimitNOFILE` of its unit and restart it; tasks go on";
-/// … and how long each has to ask and hear it: they are told one by one.
+/// Response while the agent is out of file descriptors.
+const NO_FILES: &str = "the agent is out of file descriptors and rejects requests until some are closed: raise \
+ `LimitNOFILE` in its systemd unit and restart it; tasks keep running";
+/// Time limit for rejecting one connection while out of file descriptors. They are rejected one at
+/// a time.
 const TURN: Duration = Duration::from_secs(1);
-/// A pause after an error that would come again at once.
+/// Delay after an accept error that would recur immediately.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Compress only what is whole: a stream that is held back to be compressed is no stream.
+/// Compresses only responses of known size. Compression would buffer a stream and delay its data.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WholeAnswers;
 
@@ -53,23 +54,25 @@ impl tower_http::compression::Predicate for WholeAnswers {
     }
 }
 
-/// Where connections come from.
+/// A source of connections.
 pub trait Listener: Send + Sync + 'static {
-    /// A connection.
+    /// An accepted connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
-    /// Whether it keeps a descriptor, to tell who comes when there is no other.
+    /// Whether to reserve a file descriptor for sending an error response when all others are in
+    /// use.
     const HAS_SPARE: bool = true;
 
-    /// The next one.
+    /// Accepts the next connection.
     fn next(&self) -> impl Future<Output = std::io::Result<Self::Stream>> + Send;
 
-    /// The connection, watched by the runtime that calls this. One that stays with the listener's is only served a little later.
+    /// Re-registers the connection with the calling runtime. The default leaves it on the
+    /// listener's runtime, which only adds latency.
     fn adopt(stream: Self::Stream) -> std::io::Result<Self::Stream> {
         Ok(stream)
     }
 
-    /// Marks the requests that come over it, for those who want to know from where.
+    /// Returns extensions to add to each request on the connection, such as the peer address.
     fn mark(_stream: &Self::Stream) -> Extensions {
         Extensions::new()
     }
@@ -80,7 +83,8 @@ impl Listener for TcpListener {
 
     async fn next(&self) -> std::io::Result<TcpStream> {
         let (stream, _) = self.accept().await?;
-        // Small answers must not wait for an acknowledgement; failing to set it only costs time.
+        // Disable Nagle's algorithm so that small responses are not delayed. A failure only costs
+        // latency.
         stream.set_nodelay(true).unwrap_or_default();
         Ok(stream)
     }
@@ -101,7 +105,7 @@ impl Listener for TcpListener {
 impl Listener for UnixListener {
     type Stream = UnixStream;
 
-    // Each task has one of these.
+    // Every task has its own socket, so reserving a descriptor for each would be wasteful.
     const HAS_SPARE: bool = false;
 
     async fn next(&self) -> std::io::Result<UnixStream> {
@@ -109,7 +113,7 @@ impl Listener for UnixListener {
     }
 }
 
-/// Serves `router` on `listener` until `stop`.
+/// Serves `router` on `listener` until `stop` is cancelled.
 pub async fn serve<L: Listener>(listener: L, router: Router, stop: Stop) {
     host(listener, router, Patience::default(), stop).await;
 }
@@ -127,7 +131,7 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            // Nothing is lost when this is dropped: the connection stays in the listener's queue.
+            // Cancel-safe: the connection stays in the accept queue.
             accepted = accepted => accepted,
         };
         let (Some(place), accepted) = accepted else { break };
@@ -136,7 +140,7 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
             Err(error) => {
                 if told.is_none_or(|at| clock::monotonic() - at > QUIET) {
                     told = Some(clock::monotonic());
-                    tracing::error!(%error, "the API takes no connections for now");
+                    tracing::error!(%error, "failed to accept an API connection");
                 }
                 if lacks_descriptors(&error) && spare.spend() {
                     turn_away(&listener, &stop).await;
@@ -159,7 +163,7 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
             let stream = if moves { L::adopt(stream) } else { Ok(stream) };
             match stream {
                 Ok(stream) => attend(stream, marks, router, patience, stop).await,
-                Err(error) => tracing::warn!(%error, "a connection to the API cannot be watched"),
+                Err(error) => tracing::warn!(%error, "failed to register an API connection with the runtime"),
             }
             drop(guest);
         };
@@ -170,14 +174,16 @@ async fn host<L: Listener>(listener: L, router: Router, patience: Patience, stop
         }
     }
     if !connections.shutdown(GRACE).await {
-        tracing::info!("some HTTP connections were still open at the end");
+        tracing::info!("HTTP connections were still open at shutdown");
     }
 }
 
-/// Tells the first who waits, if one does, that no descriptor is left. Left in the listener's queue it would wait without a word.
+/// Responds 503 to the first queued connection, if any. It would otherwise hang in the accept
+/// queue.
 async fn turn_away<L: Listener>(listener: &L, stop: &Stop) {
     let Some(Ok(stream)) = listener.next().now_or_never() else { return };
-    // The body is read: to close a socket with something unread resets the connection, and the answer may be lost.
+    // Drain the body. Closing a socket with unread data resets the connection and can discard the
+    // response.
     let refuse = async |body: Body| {
         let mut pieces = body.into_data_stream();
         while let Some(Ok(_)) = pieces.next().await {}
@@ -185,11 +191,11 @@ async fn turn_away<L: Listener>(listener: &L, stop: &Stop) {
     };
     let router = Router::new().fallback(refuse);
     let told = attend(stream, Extensions::new(), router, Patience::default(), stop.clone());
-    // Giving up closes the connection, which is all that is left to do.
+    // A timeout closes the connection.
     drop(tokio::time::timeout(TURN, told).await);
 }
 
-/// Answers what comes over a connection until either side has had enough.
+/// Serves one connection until it closes, goes idle or the server stops.
 async fn attend<S>(stream: S, marks: Extensions, router: Router, patience: Patience, stop: Stop)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -211,9 +217,9 @@ where
             connection.as_mut().graceful_shutdown();
             drop(tokio::time::timeout(GRACE, connection).await);
         }
-        // A peer that goes away is no error of ours.
+        // A client disconnect is not a server error.
         ended = connection.as_mut() => drop(ended),
-        // Nothing is being answered that this could cut off.
+        // The connection is idle, so this interrupts no response.
         () = ceased => {
             connection.as_mut().graceful_shutdown();
             drop(tokio::time::timeout(GRACE, connection).await);
@@ -231,11 +237,11 @@ mod tests {
     const LONG: Duration = Duration::from_mins(1);
     const SLOW: Duration = Duration::from_millis(80);
 
-    /// What is heard on a connection until it is closed, after `said`.
+    /// Sends `request` and returns everything received until the connection closes.
     async fn heard(said: &str, patience: Patience) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        // An answer that begins, and ends, later than the next request might have to come.
+        // The response starts and ends later than the keep-alive timeout.
         let slow = || async {
             tokio::time::sleep(SLOW).await;
             let end = tokio::time::sleep(SLOW).map(|()| Ok::<_, std::io::Error>("all"));
@@ -287,7 +293,7 @@ mod tests {
         assert_eq!(places, if has_spare { "..!.!" } else { "....." });
         assert!(tasks.shutdown(LONG).await);
         for mut stream in crowd {
-            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "it ends with the listener");
+            assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the connection closes with the listener");
         }
     }
 

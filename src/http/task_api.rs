@@ -1,12 +1,13 @@
-//! ◇ The API as a task finds it, on the socket among its secrets: the same answers, to the task's own token, about what is
-//! its own.
+//! The Task API: the HTTP API on a unix socket in each task's secrets directory, restricted to the
+//! task's own resources.
 //!
 //! ```text
-//!  task ──▶ its socket: a token, and only questions ──mark──▶ whoever answers: whose token, and may it ask this
+//! task ──▶ its socket: requires a token and GET ──adds the task header──▶ router: authorizes the token
 //! ```
 //!
-//! Nomad: the token is asked for also where nobody else needs one. Without access control it then opens everything; here
-//! a task may do the same with it as under access control, because a container that reaches a file must not rule its host.
+//! As in Nomad, a token is required even if ACLs are disabled. Nomad then grants full access. stead
+//! applies the same restrictions as with ACLs enabled, so that a container with access to the
+//! socket cannot control its host.
 
 use axum::Router;
 use axum::body::Body;
@@ -23,17 +24,18 @@ use super::error::HttpError;
 use super::middleware::auth::token;
 use super::serve::serve;
 
-/// Says that a task asks; it goes with the request to whoever answers. Somebody else who says so only gets less.
+/// Marks a request from a task, also when it is forwarded. Setting it can only reduce a caller's
+/// permissions.
 pub(crate) const MARK: HeaderName = HeaderName::from_static("x-stead-task");
 
-/// Answers tasks, each on a socket of its own, until the owner of `tasks` stops.
+/// Serves each received task socket until `tasks` is cancelled.
 pub async fn serve_tasks(routes: Router, mut sockets: mpsc::Receiver<TaskSocket>, tasks: Tasks) {
     let (door, stop) = (Router::new().fallback(enter).with_state(routes), tasks.stop_token());
     loop {
         let socket = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Nothing is lost when this is dropped.
+            // Cancel-safe.
             socket = sockets.recv() => socket,
         };
         let Some(TaskSocket { listener, stop }) = socket else { return };
@@ -46,7 +48,7 @@ async fn enter(State(routes): State<Router>, mut request: Request<Body>) -> Resp
         return HttpError::unauthorized().into_response();
     }
     if *request.method() != Method::GET {
-        let text = "Permission denied: over this socket tasks may only read";
+        let text = "Permission denied: the task API socket is read-only";
         return HttpError::of(Kind::Denied, text).into_response();
     }
     request.headers_mut().insert(MARK, HeaderValue::from_static("1"));

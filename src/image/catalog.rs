@@ -1,7 +1,9 @@
-//! ◆ What the store holds and who uses it: images, the names that lead to them, layers, pins.
+//! In-memory index of the store: images, their names, layers and pins.
 //!
-//! An image is kept while it is pinned. A layer is kept while an image in the catalog has it or a pull has
-//! pinned it. Everything that decides what may be removed is here; the store only does it.
+//! An image is retained while it is pinned. A layer is retained while an image references it or a
+//! pull has pinned it. All removal decisions are made here; the store carries them out.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,16 +16,16 @@ use super::digest::Digest;
 /// An image whose layers are all in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// The digest of the configuration.
+    /// Digest of the image config.
     pub(crate) id: Digest,
     pub(crate) config: Arc<ImageConfig>,
-    /// Lowest first.
+    /// Base layer first.
     pub(crate) layers: Vec<Layer>,
-    /// It came in an archive that somebody loaded: nobody could fetch it again.
+    /// Whether the image was loaded from an archive, and so cannot be pulled again.
     pub(crate) loaded: bool,
 }
 
-/// A layer of an image and its uncompressed length.
+/// A layer and its uncompressed size in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Layer {
     pub(crate) diff_id: Digest,
@@ -36,23 +38,23 @@ impl Record {
     }
 }
 
-/// What a name leads to.
+/// The image that a name resolves to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Target {
     pub(crate) image: Digest,
-    /// The manifest it was pulled by, to see whether a registry has another one today.
+    /// Digest of the pulled manifest, used to detect that the tag has moved in the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) manifest: Option<Digest>,
 }
 
-/// Why an image stays.
+/// Reason an image could not be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kept {
     Unknown,
     InUse,
 }
 
-/// Something to delete: the image's record and the layers nobody else has.
+/// Image records and unreferenced layers to delete from disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Removal {
     pub(crate) images: Vec<Digest>,
@@ -63,13 +65,13 @@ pub(crate) struct Removal {
 pub(crate) struct Catalog {
     images: BTreeMap<Digest, Arc<Record>>,
     names: BTreeMap<String, Target>,
-    /// Layers on disk, also those of no image.
+    /// Sizes of all layers on disk, including those that no image references.
     layers: BTreeMap<Digest, u64>,
     pinned: HashMap<Digest, usize>,
     pinned_layers: HashMap<Digest, usize>,
-    /// When an image was last pinned or unpinned, in the store's milliseconds.
+    /// Time each image was last pinned or unpinned, in milliseconds on the store's clock.
     used_ms: HashMap<Digest, u64>,
-    /// Images that tasks have run: they go some time after the last one.
+    /// Images that tasks have used. They are collected a set delay after their last use.
     of_tasks: BTreeSet<Digest>,
 }
 
@@ -102,12 +104,12 @@ impl Catalog {
         self.pinned.contains_key(id)
     }
 
-    /// The length of a layer that is on disk.
+    /// Returns the size of a layer, or `None` if it is not on disk.
     pub(crate) fn layer(&self, diff_id: &Digest) -> Option<u64> {
         self.layers.get(diff_id).copied()
     }
 
-    /// Whether an image in the catalog has the layer; its bytes are then known to have reached the disk.
+    /// Whether an image references the layer, which implies that the layer was synced to disk.
     pub(crate) fn is_durable(&self, diff_id: &Digest) -> bool {
         self.images
             .values()
@@ -118,7 +120,7 @@ impl Catalog {
         self.layers.insert(layer.diff_id, layer.size);
     }
 
-    /// Forgets a layer that turned out not to be on disk, and the images that had it.
+    /// Drops layers found to be missing from disk, and the images that reference them.
     pub(crate) fn lose_layers(&mut self, lost: &BTreeSet<Digest>) {
         self.layers.retain(|diff_id, _| !lost.contains(diff_id));
         self.images
@@ -134,7 +136,7 @@ impl Catalog {
         self.images.insert(record.id, record);
     }
 
-    /// Lets `name` lead to an image. What it led to before keeps its other names, or becomes nameless.
+    /// Points `name` at an image. The previous target keeps its other names, if any.
     pub(crate) fn set_name(&mut self, name: String, target: Target) {
         self.names.insert(name, target);
     }
@@ -149,15 +151,15 @@ impl Catalog {
         self.used_ms.insert(*id, now_ms);
     }
 
-    /// Notes that a task runs the image. One that was loaded by hand stays until it is removed by hand.
+    /// Records that a task uses the image. Loaded images are exempt from automatic collection.
     pub(crate) fn note_task(&mut self, id: Digest) {
         if self.images.get(&id).is_some_and(|record| !record.loaded) {
             self.of_tasks.insert(id);
         }
     }
 
-    /// Takes away every image that tasks have run and that nobody has used for `delay_ms`. Says when the next is due,
-    /// as long as nobody uses it before.
+    /// Removes the task images that have been unused for `delay_ms`. Also returns the time at which
+    /// the next one expires, unless it is used again.
     pub(crate) fn collect_spent(&mut self, now_ms: u64, delay_ms: u64) -> (Removal, Option<u64>) {
         let due =
             |id: &Digest| self.used_ms.get(id).map_or(0, |used| used.saturating_add(delay_ms));
@@ -182,7 +184,8 @@ impl Catalog {
         }
     }
 
-    /// Takes a name away. The image goes with its last name, unless it is in use: then nothing changes.
+    /// Removes a name. Removing the last name removes the image too; if the image is in use, that
+    /// fails and changes nothing.
     pub(crate) fn remove_name(&mut self, name: &str) -> Result<Removal, Kept> {
         let target = *self.names.get(name).ok_or(Kept::Unknown)?;
         if self.names_of(&target.image).len() > 1 {
@@ -192,7 +195,7 @@ impl Catalog {
         self.remove_image(&target.image)
     }
 
-    /// Takes an image and all its names away, unless it is in use.
+    /// Removes an image and all its names, unless it is in use.
     pub(crate) fn remove_image(&mut self, id: &Digest) -> Result<Removal, Kept> {
         if !self.images.contains_key(id) {
             return Err(Kept::Unknown);
@@ -203,8 +206,8 @@ impl Catalog {
         Ok(self.remove_all(&BTreeSet::from([*id])))
     }
 
-    /// Takes away every image that is neither pinned, nor in `in_use`, nor used at or after `since_ms`, and every
-    /// layer that then nobody has.
+    /// Removes every image that is not pinned, not in `in_use` and not used since `since_ms`
+    /// (inclusive), then every unreferenced layer.
     pub(crate) fn collect(&mut self, in_use: &BTreeSet<Digest>, since_ms: u64) -> Removal {
         let idle = |id: &Digest| self.used_ms.get(id).is_none_or(|used| *used < since_ms);
         let victims = self

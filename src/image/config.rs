@@ -1,4 +1,5 @@
-//! ◆ What an image says about the process to run: the part of the OCI image configuration that is used here.
+//! The subset of the OCI image config that describes the process to run.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,8 @@ use serde::{Deserialize, Deserializer};
 
 use super::digest::Digest;
 
-/// The defaults an image brings. Absent and null fields are empty, as every builder writes them differently.
+/// Process defaults of an image. Missing and null fields are both read as empty, because builders
+/// differ.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImageConfig {
     /// `NAME=value`, in the image's order.
@@ -17,18 +19,18 @@ pub struct ImageConfig {
     pub working_dir: String,
     /// `user[:group]`, names or numbers; empty means root.
     pub user: String,
-    /// `80/tcp`.
+    /// For example `80/tcp`.
     pub exposed_ports: BTreeSet<String>,
     pub volumes: BTreeSet<String>,
     pub labels: BTreeMap<String, String>,
-    /// `SIGTERM` or a number; empty means the runtime's choice.
+    /// A signal name such as `SIGTERM`, or a number. Empty means the runtime's default.
     pub stop_signal: String,
-    /// As the image claims; `amd64`.
+    /// The architecture that the image declares, for example `amd64`.
     pub architecture: String,
     pub os: String,
 }
 
-/// The configuration of an image and the digests of its uncompressed layers, lowest first.
+/// An image config and the digests of its uncompressed layers, base layer first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Config {
     pub(crate) image: ImageConfig,
@@ -76,7 +78,7 @@ struct RawProcess {
     stop_signal: String,
 }
 
-/// Old builders wrote a command of one word as a string.
+/// A command line. Older builders wrote a one-word command as a string instead of an array.
 #[derive(Default)]
 struct Words(Vec<String>);
 
@@ -95,7 +97,7 @@ impl<'de> Deserialize<'de> for Words {
     }
 }
 
-/// Go's way to write a set: an object whose values say nothing.
+/// A set in Go's JSON encoding: an object whose values are ignored.
 #[derive(Default)]
 struct Keys(BTreeSet<String>);
 
@@ -115,7 +117,6 @@ where
 }
 
 impl Config {
-    /// Reads the bytes of an image configuration.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, serde_json::Error> {
         let raw: Raw = serde_json::from_slice(bytes)?;
         let process = raw.config.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! ◆ Who to be at a registry: what a job says, or what docker's `config.json` says.
+//! Registry credentials, from a job or from Docker's `config.json`.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,17 +8,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
-/// How to ask a registry.
+/// Authentication method for a registry.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub enum Auth {
-    /// As the store's docker `config.json` says for that registry, else as nobody.
+    /// Use the registry's entry in the store's Docker `config.json`, or anonymous access if there
+    /// is none.
     #[default]
     Configured,
-    /// As nobody, whatever is configured.
+    /// Use anonymous access, even if credentials are configured.
     Anonymous,
-    /// User name and password: sent as they are, or exchanged for a token where the registry wants one.
+    /// User name and password. Sent directly, or exchanged for a token if the registry requires
+    /// one.
     Basic { username: String, password: String },
-    /// A token the registry takes.
+    /// A bearer token for the registry.
     Bearer(String),
 }
 
@@ -32,12 +35,12 @@ impl fmt::Debug for Auth {
     }
 }
 
-/// Why docker's `config.json` gives no credentials.
+/// Failure to read credentials from Docker's `config.json`.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    #[error("not the JSON of a docker configuration")]
+    #[error("invalid Docker config JSON")]
     Json(#[source] serde_json::Error),
-    #[error("`auths` entry `{0}`: `auth` is not base64 of `user:password`")]
+    #[error("`auths` entry `{0}`: invalid `auth`: expected base64 of `user:password`")]
     Auth(String),
     #[error(
         "`auths` entry `{0}` has an identity token, which is not supported: log in with a user name and a password or access token"
@@ -62,7 +65,8 @@ struct Entry {
     identitytoken: String,
 }
 
-/// What docker's `config.json` says for `registry`; `Anonymous` when it says nothing.
+/// Returns the credentials for `registry` in Docker's `config.json`, or `Anonymous` if there are
+/// none.
 pub fn lookup(config: &[u8], registry: &str) -> Result<Auth, CredentialsError> {
     let raw: Raw = serde_json::from_slice(config).map_err(CredentialsError::Json)?;
     let Some((key, entry)) = raw.auths.into_iter().find(|(key, _)| host(key) == registry) else {
@@ -83,13 +87,13 @@ pub fn lookup(config: &[u8], registry: &str) -> Result<Auth, CredentialsError> {
         return Ok(Auth::Basic { username: username.to_owned(), password: password.to_owned() });
     }
     if entry.username.is_empty() {
-        // A credential helper keeps the secret and leaves an empty entry.
+        // A credential helper stores the secret elsewhere and leaves an empty entry.
         return Ok(Auth::Anonymous);
     }
     Ok(Auth::Basic { username: entry.username, password: entry.password })
 }
 
-/// Keys are hosts, or URLs as old versions of docker wrote them.
+/// Extracts the host from an `auths` key. Older Docker versions wrote URLs as keys.
 fn host(key: &str) -> &str {
     let rest = key.strip_prefix("https://").or_else(|| key.strip_prefix("http://")).unwrap_or(key);
     match rest.split('/').next().unwrap_or(rest) {

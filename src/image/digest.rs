@@ -1,4 +1,4 @@
-//! ◆ A content's name: the SHA-256 of its bytes.
+//! SHA-256 content digests. Pure: no I/O, clock or randomness.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -7,44 +7,44 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// `sha256:` and 64 lower-case hexadecimal digits. Other algorithms of the OCI specification are refused by name.
+/// A digest, written as `sha256:` and 64 lower-case hex digits. Other OCI algorithms are rejected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest([u8; 32]);
 
-/// Why a text is not a digest.
+/// Failure to parse a digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DigestError {
     #[error("digest `{0}` has no algorithm: expected `sha256:` and 64 hexadecimal digits")]
     NoAlgorithm(String),
-    #[error("digest algorithm `{0}` is not supported: only sha256 is")]
+    #[error("unsupported digest algorithm `{0}`: expected sha256")]
     Algorithm(String),
-    #[error("digest `{0}` is not 64 lower-case hexadecimal digits")]
+    #[error("invalid digest `{0}`: expected 64 lower-case hexadecimal digits")]
     Hex(String),
 }
 
 impl Digest {
-    /// The digest of `bytes`.
+    /// Computes the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
 
-    /// The 64 hexadecimal digits, without the algorithm: safe as a file name.
+    /// Returns the 64 hex digits without the algorithm prefix. Safe to use as a file name.
     pub fn hex(&self) -> String {
         use fmt::Write as _;
         self.0.iter().fold(String::with_capacity(64), |mut text, byte| {
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             write!(text, "{byte:02x}").unwrap_or_default();
             text
         })
     }
 
-    /// The first 12 digits, as people know images by.
+    /// Returns the first 12 hex digits, the usual short form of an image ID.
     pub fn short(&self) -> String {
         self.hex().chars().take(12).collect()
     }
 
-    /// Reads 64 hexadecimal digits without the algorithm.
+    /// Parses 64 hex digits without the algorithm prefix.
     pub fn from_hex(hex: &str) -> Result<Self, DigestError> {
         let refuse = || DigestError::Hex(hex.to_owned());
         let digit = |byte: u8| match byte {
@@ -101,7 +101,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// Passes a stream through and remembers its digest and length.
+/// A reader that hashes and counts the bytes read through it.
 pub(crate) struct Hashing<R> {
     reader: R,
     hash: Sha256,
@@ -117,17 +117,17 @@ impl<R: Read> Hashing<R> {
         &self.reader
     }
 
-    /// The reader, for what need not be counted.
+    /// Returns the inner reader. Bytes read from it directly are not hashed or counted.
     pub(crate) fn get_mut(&mut self) -> &mut R {
         &mut self.reader
     }
 
-    /// How many bytes have passed.
+    /// Returns the number of bytes read so far.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The digest of what has passed.
+    /// Returns the digest of the bytes read so far.
     pub(crate) fn digest(&self) -> Digest {
         Digest(self.hash.clone().finalize().into())
     }

@@ -1,18 +1,22 @@
-//! ◇ The store's files: where each thing is, and how it comes and goes in one step.
+//! On-disk layout of the image store, and atomic changes to it.
 //!
 //! ```text
-//! <root>/                 0700
+//! <root>/                 mode 0700
 //!   lock                  held while a process has the store open
-//!   boot                  the boot during which the store was last opened
-//!   names.json            canonical reference → image id, manifest digest
-//!   images/<id>.json      the image's configuration as it was pulled, and its layers' lengths
-//!   layers/<diff id>/     diff/: the tree, a lowerdir of overlayfs · layer.json: its length
-//!   empty/                the lowerdir of an image without layers
-//!   tmp/                  what is being made or removed; emptied at the next open
+//!   boot                  boot ID at the time the store was last opened
+//!   names.json            canonical reference → image ID, manifest digest
+//!   images/<id>.json      the image config as pulled, and the layer sizes
+//!   layers/<diff id>/
+//!     diff/               the unpacked layer, an overlayfs lowerdir
+//!     layer.json          the layer size
+//!   empty/                lowerdir for images without layers
+//!   tmp/                  data being created or removed; emptied on the next open
 //! ```
-//! A layer is unpacked in `tmp` and renamed into `layers` when it is complete and verified. An image is written after
-//! its layers have reached the disk (one syncfs(2)), so after a power cut a layer of an image is whole. A layer of
-//! no image may then be torn: after another boot such layers are removed, after a mere crash they are kept.
+//!
+//! A layer is unpacked in `tmp` and renamed into `layers` once it is complete and verified. An
+//! image record is written only after its layers are synced (one syncfs(2)), so referenced layers
+//! survive a power failure intact. Unreferenced layers may not: they are removed after a reboot,
+//! but kept after a process crash.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -32,27 +36,27 @@ use super::error::ImageError;
 
 const FORMAT: u32 = 1;
 
-/// The directory of a store.
+/// The store's directory.
 #[derive(Debug)]
 pub(crate) struct Disk {
     root: PathBuf,
-    /// Locked as long as it is open.
+    /// Holds the store's lock until dropped.
     _lock: File,
 }
 
-/// What was found in it.
+/// Contents of the store at the time it was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) records: Vec<Arc<Record>>,
     pub(crate) names: BTreeMap<String, Target>,
-    /// Layers of no image that are whole.
+    /// Intact layers that no image references.
     pub(crate) loose: Vec<Layer>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct ImageFile {
     format: u32,
-    /// The very bytes the id is the digest of.
+    /// The config, byte for byte. The image ID is its digest.
     config: String,
     layers: Vec<Layer>,
     #[serde(default)]
@@ -71,7 +75,7 @@ struct LayerFile {
     size: u64,
 }
 
-/// A temporary directory in the store, removed with everything in it when dropped.
+/// A temporary directory in the store, removed recursively on drop.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     path: PathBuf,
@@ -80,7 +84,7 @@ pub(crate) struct Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = remove_tree::remove(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "temporary directory of the image store is left; the next start removes it");
+            tracing::warn!(path = %self.path.display(), %error, "failed to remove temporary directory of the image store; retrying at the next start");
         }
     }
 }
@@ -92,13 +96,13 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ImageE
 
 fn make_dir(path: &Path, mode: u32) -> Result<(), ImageError> {
     let made = DirBuilder::new().recursive(true).mode(mode).create(path);
-    // The mode of a directory that was there, or was made under another umask.
+    // The directory may have existed already, or the umask may have changed its mode.
     made.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
         .map_err(failed("make", path))
 }
 
 impl Disk {
-    /// Opens the store, or makes it. One process at a time.
+    /// Opens or creates the store. Fails if another process has it open.
     pub(crate) fn open(root: &Path) -> Result<Self, ImageError> {
         if let Some(parent) = root.parent() {
             fs::create_dir_all(parent).map_err(failed("make", parent))?;
@@ -130,7 +134,8 @@ impl Disk {
         self.root.join("images").join(format!("{}.json", id.hex()))
     }
 
-    /// Reads everything, leaving out what is damaged, and removes what a crash has left.
+    /// Reads the store's contents. Discards damaged images and layers that a power failure may have
+    /// left incomplete.
     pub(crate) fn load(&self) -> Result<Contents, ImageError> {
         let mut contents = Contents::default();
         let mut on_disk = self.layers_on_disk()?;
@@ -169,7 +174,7 @@ impl Disk {
     }
 
     fn put_aside(path: &Path, why: &str) -> Result<(), ImageError> {
-        tracing::warn!(path = %path.display(), why, "image left out of the store");
+        tracing::warn!(path = %path.display(), why, "dropping damaged image from the store");
         fs::remove_file(path).map_err(failed("remove", path))
     }
 
@@ -179,7 +184,7 @@ impl Disk {
             Ok(file) => file.names,
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "names of images are lost; they come back with the next pull");
+                tracing::warn!(path = %path.display(), %error, "failed to read image names; each is restored by its next pull");
                 BTreeMap::new()
             }
         }
@@ -197,48 +202,48 @@ impl Disk {
         write_atomic(&path, this_boot().as_bytes(), 0o600).map_err(failed("write", &path))
     }
 
-    /// Removes paths of `tmp`. Blocking, perhaps for long.
+    /// Removes the given paths in `tmp`. May block for a long time.
     pub(crate) fn sweep(leftovers: Vec<PathBuf>) {
         for path in leftovers {
             let removed =
                 if path.is_dir() { remove_tree::remove(&path) } else { fs::remove_file(&path) };
             if let Err(error) = removed {
-                tracing::warn!(path = %path.display(), %error, "leftover of the image store cannot be removed");
+                tracing::warn!(path = %path.display(), %error, "failed to remove leftover files from the image store");
             }
         }
     }
 
-    /// What an earlier process has left in `tmp`.
+    /// Lists the paths that a previous process left in `tmp`.
     pub(crate) fn leftovers(&self) -> Result<Vec<PathBuf>, ImageError> {
         listed(&self.tmp())
     }
 
-    /// A new, empty temporary directory.
+    /// Creates an empty temporary directory.
     pub(crate) fn scratch(&self) -> Result<Scratch, ImageError> {
         let path = self.tmp().join(stead_sys::ids::uuid());
         make_dir(&path, 0o700)?;
         Ok(Scratch { path })
     }
 
-    /// Moves a directory of `layers` out of sight, in one step.
+    /// Atomically moves a directory from `layers` to `tmp`.
     fn discard(&self, path: &Path) -> Result<PathBuf, ImageError> {
         let to = self.tmp().join(stead_sys::ids::uuid());
         fs::rename(path, &to).map_err(failed("remove", path))?;
         Ok(to)
     }
 
-    /// Takes a layer out of the store. Its files are then where the result says, for [`Disk::sweep`].
+    /// Moves a layer out of the store. Returns its new path, to be passed to [`Disk::sweep`].
     pub(crate) fn remove_layer(&self, diff_id: &Digest) -> Result<PathBuf, ImageError> {
         self.discard(&self.root.join("layers").join(diff_id.hex()))
     }
 
-    /// Takes an image out of the store; its layers stay.
+    /// Removes an image record, but not its layers.
     pub(crate) fn remove_image(&self, id: &Digest) -> Result<(), ImageError> {
         let path = self.image(id);
         fs::remove_file(&path).map_err(failed("remove", &path))
     }
 
-    /// Makes the finished layer of a [`Staged`] one of the store's, unless it has it already.
+    /// Moves a completed [`Staged`] layer into the store. Succeeds if the layer is already there.
     pub(crate) fn publish_layer(&self, staged: &Staged, layer: &Layer) -> Result<(), ImageError> {
         let json = to_json(&LayerFile { format: FORMAT, size: layer.size });
         let from = staged.scratch.path.join("layer");
@@ -253,7 +258,7 @@ impl Disk {
         }
     }
 
-    /// Waits until everything written so far is on the disk.
+    /// Flushes the store's file system to disk.
     pub(crate) fn sync(&self) -> Result<(), ImageError> {
         File::open(&self.root)
             .and_then(|root| nix::unistd::syncfs(root).map_err(Into::into))
@@ -278,7 +283,7 @@ impl Disk {
     }
 }
 
-/// A layer in the making.
+/// A layer that is being unpacked.
 #[derive(Debug)]
 pub(crate) struct Staged {
     scratch: Scratch,
@@ -314,7 +319,7 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> io::Result<T> {
 
 fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value)
-        .expect("our own structures have only string keys and no failing parts")
+        .expect("store records have string keys and always serialize")
 }
 
 fn read_record(path: &Path) -> io::Result<Record> {
@@ -322,12 +327,12 @@ fn read_record(path: &Path) -> io::Result<Record> {
     let id = path.file_stem().and_then(|stem| Digest::from_hex(stem.to_str()?).ok());
     if id != Some(Digest::of(file.config.as_bytes())) {
         return Err(io::Error::other(
-            "the configuration does not have the digest it is filed under",
+            "the config digest does not match the file name",
         ));
     }
     let config = Config::parse(file.config.as_bytes())?;
     if !config.diff_ids.iter().eq(file.layers.iter().map(|layer| &layer.diff_id)) {
-        return Err(io::Error::other("the layers are not those of the configuration"));
+        return Err(io::Error::other("the layer list does not match the config"));
     }
     let id = Digest::of(file.config.as_bytes());
     let ImageFile { layers, loaded, .. } = file;

@@ -1,4 +1,4 @@
-//! ◆ What can go wrong with an image.
+//! Error type of the image store. Pure: no I/O, clock or randomness.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use super::local::LocalError;
 use super::manifest::ManifestError;
 use super::registry::RegistryError;
 
-/// Why an image is not in the store, or not out of it. `image` is the reference as people would write it in full.
+/// Failure to pull, load or remove an image. `image` is the canonical reference.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     #[error("image `{image}`")]
@@ -32,7 +32,7 @@ pub enum ImageError {
         #[source]
         source: ManifestError,
     },
-    #[error("image `{image}`: configuration `{digest}` is not the JSON of one")]
+    #[error("image `{image}`: invalid JSON in config `{digest}`")]
     Config {
         image: String,
         digest: Digest,
@@ -52,17 +52,18 @@ pub enum ImageError {
     NotPresent { image: String },
     #[error("image `{image}` is in use")]
     InUse { image: String },
-    #[error("image archive is longer than {most} bytes")]
+    #[error("image archive is larger than {most} bytes")]
     TooLong { most: u64 },
     #[error(
-        "image archive does not fit in `{path}`: {free} bytes are free there, of which {reserve} must stay free"
+        "not enough disk space for the image archive in `{path}`: {free} bytes are free, of \
+         which {reserve} are reserved"
     )]
     NoRoom { path: PathBuf, free: u64, reserve: u64 },
-    #[error("image `{image}` was given up because the agent stops")]
+    #[error("pull of image `{image}` was cancelled because the agent is shutting down")]
     Stopped { image: String },
     #[error("image store `{path}` is used by another process")]
     Locked { path: PathBuf },
-    #[error("image store: {action} `{path}`")]
+    #[error("image store: failed to {action} `{path}`")]
     Store {
         action: &'static str,
         path: PathBuf,
@@ -72,7 +73,7 @@ pub enum ImageError {
 }
 
 impl ImageError {
-    /// What the error means to the one who asked for the image.
+    /// Classifies the error for the caller.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Registry { source, .. } => match source {

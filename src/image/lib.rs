@@ -1,21 +1,23 @@
-//! ◇ OCI images: references, registries, layers, the store, garbage collection.
+//! OCI images: references, registries, layers, the image store and garbage collection.
 //!
-//! A [`Store`] is a directory of verified, unpacked layers, content-addressed and shared between images. The
-//! client asks it to [`Store::ensure`] the image of a task and gets an [`Image`]: paths that are ready as lowerdirs of
-//! overlayfs, and the process defaults of the image. While the [`Image`] lives, nothing of it is removed.
+//! A [`Store`] is a directory of verified, unpacked layers, content-addressed and shared between
+//! images. [`Store::ensure`] returns an [`Image`]: the layer paths, ready for use as overlayfs
+//! lowerdirs, and the image's process defaults. An image is never removed while an [`Image`] for it
+//! exists.
 //!
 //! ```text
-//! Reference ─┬─ registry ─┐                              ┌─ path ◆ ─ unpack ◇ ─┐
-//!            └─ local ────┴─ pull ─ layers: digest, inflate, entries ◆ ────────┴─ disk ─ catalog ◆ ─ Image
+//! Reference ─┬─ registry ─┐                              ┌─ path ─ unpack ─┐
+//!            └─ local ────┴─ pull ─ layers: verify, inflate, read tar ─────┴─ disk ─ catalog ─ Image
 //! ```
 //!
-//! An image is hostile input. What it may be is bounded ([`UnpackLimit`]), what it says is verified (blob digests,
-//! diff ids, the configuration's digest), and what it writes stays below one directory whatever it says.
+//! Images are untrusted input. Their size is bounded ([`UnpackLimit`]), their content is verified
+//! (blob digests, diff IDs, config digest), and unpacking is confined to one directory.
 //!
-//! It does not build or push images, keep compressed blobs, run anything, or decide when an image is needed. The
-//! files of the store are described in `disk.rs`, which is the only place that knows them.
+//! This crate does not build or push images, keep compressed blobs, run containers, or decide when
+//! an image is needed. Only `disk.rs` depends on the on-disk layout, and documents it.
 //!
-//! Called by `client` (ensure before a task, collect some time after its last), and by `agent` for `image pull|list|load|remove|gc`.
+//! Called by `client` (pull before a task starts, collect after the last one stops) and by `agent`
+//! for `image pull|list|load|remove|gc`.
 
 mod catalog;
 mod config;

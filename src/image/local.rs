@@ -1,4 +1,4 @@
-//! ◇ Images in files of this machine: OCI layout directories, the same as a tar file, and what `docker save` writes.
+//! Reads images from local files: OCI layout directories, OCI archives and `docker save` archives.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,49 +17,49 @@ use super::manifest::{Descriptor, Manifest, ManifestError, Platform};
 use super::upload::nameless;
 use crate::tar::{Entries, Kind, TarError};
 
-/// Longer JSON than any manifest or configuration is.
+/// Maximum size of a manifest or config, in bytes.
 pub(crate) const MAX_JSON: u64 = 8 << 20;
 
-/// More files than an archive of images has.
+/// Maximum number of files in an image archive.
 const MAX_FILES: usize = 100_000;
 
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 const CONTAINERD_NAME: &str = "io.containerd.image.name";
 
-/// Why files do not hold the image asked for.
+/// Failure to read an image from local files.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
-    #[error("cannot open `{0}`")]
+    #[error("failed to open `{0}`")]
     Open(PathBuf, #[source] io::Error),
-    #[error("cannot be decompressed")]
+    #[error("failed to decompress the archive")]
     Unpack(#[source] io::Error),
     #[error("not a tar archive")]
     Tar(#[source] TarError),
-    #[error("the archive ends in the middle of `{0}`: copy or save it again")]
+    #[error("the archive is truncated in `{0}`: copy or save it again")]
     Cut(String),
-    #[error("has neither `index.json` nor `manifest.json`: it is not an image")]
+    #[error("not an image: found neither `index.json` nor `manifest.json`")]
     NotAnImage,
     #[error("`{0}` is missing")]
     Missing(String),
-    #[error("`{0}` cannot be read")]
+    #[error("failed to read `{0}`")]
     Read(String, #[source] io::Error),
-    #[error("`{0}` is longer than {MAX_JSON} bytes")]
+    #[error("`{0}` is larger than {MAX_JSON} bytes")]
     TooLong(String),
-    #[error("`{0}` is not the JSON expected there")]
+    #[error("invalid JSON in `{0}`")]
     Json(String, #[source] serde_json::Error),
-    #[error("`{path}` has digest `{found}`")]
+    #[error("digest mismatch: `{path}` has digest `{found}`")]
     Digest { path: String, found: Digest },
     #[error(transparent)]
     Manifest(#[from] ManifestError),
-    #[error("has no image `{wanted}`: it has {found}")]
+    #[error("no image `{wanted}` found; available: {found}")]
     NoSuchImage { wanted: String, found: String },
-    #[error("has several images, add one of these names to the reference: {0}")]
+    #[error("found several images; add one of these names to the reference: {0}")]
     Several(String),
-    #[error("has more than {MAX_FILES} files")]
+    #[error("the archive has more than {MAX_FILES} files")]
     Files,
 }
 
-/// A run of bytes in a file.
+/// A byte range of a file.
 #[derive(Debug, Clone)]
 pub(crate) struct Piece {
     file: Arc<File>,
@@ -80,18 +80,18 @@ impl Read for Piece {
     }
 }
 
-/// An image found in files. Nothing of it is verified but the manifest.
+/// An image found in local files. Its layers are not verified yet.
 #[derive(Debug)]
 pub(crate) struct Found {
-    /// What the files call it, in full or only a tag.
+    /// Names recorded for the image: full references or bare tags.
     pub(crate) names: Vec<String>,
     pub(crate) manifest: Option<Digest>,
     pub(crate) config: Vec<u8>,
-    /// Lowest first, each with the digest its manifest states, where it has one.
+    /// Base layer first, each with the blob digest from the manifest, if there is one.
     pub(crate) layers: Vec<(Option<Digest>, Piece)>,
 }
 
-/// Where the files are.
+/// A directory or tar archive that contains images.
 #[derive(Debug)]
 pub(crate) enum Tree {
     Directory(File),
@@ -116,8 +116,8 @@ struct Saved {
 }
 
 impl Tree {
-    /// Opens a layout directory or a tar archive. A compressed archive is first written out to `scratch`, a directory,
-    /// as far as `most` bytes. Blocking.
+    /// Opens a layout directory or a tar archive. A compressed archive is first decompressed into
+    /// the directory `scratch`, up to `max_bytes`. Blocking.
     pub(crate) fn open(path: &Path, scratch: &Path, most: u64) -> Result<Self, LocalError> {
         let open = |error| LocalError::Open(path.to_owned(), error);
         let metadata = std::fs::metadata(path).map_err(open)?;
@@ -130,7 +130,7 @@ impl Tree {
         Self::archive(File::open(path).map_err(open)?, scratch, most)
     }
 
-    /// The same for a tar archive that is open.
+    /// Like [`Self::open`], for an archive that is already open.
     pub(crate) fn archive(mut file: File, scratch: &Path, most: u64) -> Result<Self, LocalError> {
         file.seek(SeekFrom::Start(0)).map_err(LocalError::Unpack)?;
         if let Some(plain) = decompressed(&file, scratch, most).map_err(LocalError::Unpack)? {
@@ -140,9 +140,10 @@ impl Tree {
         Ok(Self::Archive { file: Arc::new(file), index })
     }
 
-    /// Every image the files hold for a platform.
+    /// Returns all images for `platform`.
     pub(crate) fn images(&self, platform: &Platform) -> Result<Vec<Found>, LocalError> {
-        // `docker save` of today writes both; its own form has the names in full.
+        // Recent versions of `docker save` write both formats. Prefer Docker's, which has the full
+        // names.
         if self.piece("manifest.json").is_ok() {
             return self.saved()?.iter().map(|saved| self.read_saved(saved)).collect();
         }
@@ -154,7 +155,7 @@ impl Tree {
         groups.values().map(|group| self.read_oci(group, platform)).collect()
     }
 
-    /// The image called `tag` in an OCI layout, or its only one.
+    /// Returns the image named `tag` in an OCI layout, or the only image if `tag` is `None`.
     pub(crate) fn oci_image(
         &self,
         tag: Option<&str>,
@@ -179,7 +180,8 @@ impl Tree {
         }
     }
 
-    /// The image called `name` in what `docker save` wrote, or its only one.
+    /// Returns the image named `name` in a `docker save` archive, or the only image if `name` is
+    /// `None`.
     pub(crate) fn docker_image(
         &self,
         name: Option<&str>,
@@ -213,7 +215,7 @@ impl Tree {
         match self {
             Self::Directory(dir) => {
                 let read = |error| LocalError::Read(path.to_owned(), error);
-                // Not to wait for a pipe that somebody has put there.
+                // `O_NONBLOCK` prevents the open from hanging on a FIFO.
                 let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK;
                 let fd =
                     open_beneath(dir, Path::new(path), flags, Mode::empty()).map_err(|error| {
@@ -231,7 +233,8 @@ impl Tree {
             }
             Self::Archive { file, index } => {
                 let mut name = normal(path.as_bytes());
-                // Layers of old archives are links to each other; one hop, or two, never a loop.
+                // Older archives link layers to each other. The hop limit guards against link
+                // loops.
                 for _ in 0..4 {
                     match index.get(&name) {
                         Some(Member::Data { offset, length }) => {
@@ -282,10 +285,10 @@ impl Tree {
         }
     }
 
-    /// The image for a platform among entries that have one name.
+    /// Reads the image for `platform` from index entries that share one name.
     fn read_oci(&self, entries: &[Descriptor], platform: &Platform) -> Result<Found, LocalError> {
         let mut chosen = platform.choose(entries)?.clone();
-        // A bare tag is not a name to keep an image by.
+        // A bare tag is not usable as an image name in the store.
         let names = name_of(&chosen)
             .filter(|name| name.contains(['/', ':']))
             .map(str::to_owned)
@@ -339,17 +342,18 @@ fn name_of(entry: &Descriptor) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// Whether two names mean the same image, one of them perhaps shortened.
+/// Whether two names refer to the same image after normalization.
 fn same_name(a: &str, b: &str) -> bool {
     use super::reference::Reference;
     a == b || matches!((a.parse::<Reference>(), b.parse::<Reference>()), (Ok(a), Ok(b)) if a == b)
 }
 
 fn listed(names: &[&str]) -> String {
-    if names.is_empty() { "none with a name".to_owned() } else { names.join(", ") }
+    if names.is_empty() { "no named images".to_owned() } else { names.join(", ") }
 }
 
-/// A path in an archive without `.`, empty parts and `..`, which goes up lexically and not above the top.
+/// Normalizes an archive path lexically: drops `.` and empty components, and resolves `..` without
+/// going above the root.
 fn normal(path: &[u8]) -> Vec<u8> {
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|byte| *byte == b'/') {
@@ -373,7 +377,8 @@ fn index(file: &File) -> Result<BTreeMap<Vec<u8>, Member>, LocalError> {
         let name = normal(&entry.path);
         let member = match entry.kind {
             Kind::File if entry.map.is_none() => {
-                // To seek past the end is no error, and what follows would look like the end of the archive.
+                // Seeking past the end succeeds, so truncation would otherwise be mistaken for the
+                // end of the archive.
                 if entries.position().saturating_add(entry.size) > size {
                     return Err(LocalError::Cut(String::from_utf8_lossy(&name).into_owned()));
                 }
@@ -397,7 +402,7 @@ fn index(file: &File) -> Result<BTreeMap<Vec<u8>, Member>, LocalError> {
     Ok(index)
 }
 
-/// A plain copy of a compressed archive, in a file without a name; `None` when it is plain already.
+/// Decompresses an archive into an unlinked temporary file. Returns `None` if it is not compressed.
 fn decompressed(file: &File, scratch: &Path, most: u64) -> io::Result<Option<File>> {
     let mut magic = [0; 4];
     let read = file.read_at(&mut magic, 0)?;

@@ -1,4 +1,5 @@
-//! ◆ Manifests and indexes, of OCI and of Docker (schema 2), and the choice of a platform.
+//! OCI and Docker (schema 2) manifests and indexes, and platform selection.
+//! Pure: no I/O, clock or randomness.
 
 use serde::Deserialize;
 
@@ -9,13 +10,13 @@ pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 pub(crate) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 
-/// What a registry is asked for.
+/// Media types for the `Accept` header of a manifest request.
 pub(crate) const ACCEPTED: [&str; 4] = [OCI_MANIFEST, OCI_INDEX, DOCKER_MANIFEST, DOCKER_LIST];
 
-/// More layers than any builder writes, and as many as overlayfs is asked to stack.
+/// Maximum number of layers in an image. No builder produces more.
 const MAX_LAYERS: usize = 127;
 
-/// Where a content is: its digest, and its length in bytes as the manifest claims.
+/// An OCI descriptor: the digest of a blob and its declared size in bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Descriptor {
@@ -30,7 +31,7 @@ pub(crate) struct Descriptor {
     pub(crate) annotations: std::collections::BTreeMap<String, String>,
 }
 
-/// What an image was built for: `linux/arm64/v8`.
+/// Target platform of an image, for example `linux/arm64/v8`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Platform {
     #[serde(default)]
@@ -41,9 +42,9 @@ pub struct Platform {
     pub variant: Option<String>,
 }
 
-/// Why a text is not a platform.
+/// Failure to parse a platform.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("platform `{0}` is not `os/architecture` or `os/architecture/variant`")]
+#[error("invalid platform `{0}`: expected `os/architecture` or `os/architecture/variant`")]
 pub struct PlatformError(String);
 
 impl std::str::FromStr for Platform {
@@ -66,31 +67,32 @@ impl std::str::FromStr for Platform {
     }
 }
 
-/// A manifest in the two shapes it can have.
+/// An image manifest or an index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Manifest {
     Image { config: Descriptor, layers: Vec<Descriptor> },
     Index(Vec<Descriptor>),
 }
 
-/// Why bytes are not a manifest of an image that can run.
+/// Reason a manifest does not describe a runnable image.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
-    #[error("manifest is not JSON of an image or an index")]
+    #[error("invalid manifest JSON: expected an image manifest or an index")]
     Json(#[source] serde_json::Error),
     #[error(
-        "manifest is of Docker's schema 1, which has no content digests: push the image again with a newer tool"
+        "manifest uses Docker's schema 1, which has no content digests: push the image again \
+         with a newer tool"
     )]
     Schema1,
     #[error("manifest has media type `{0}`, which is not a container image")]
     MediaType(String),
     #[error("manifest has {0} layers, more than {MAX_LAYERS}")]
     Layers(usize),
-    #[error("manifest names no config: it is not a container image")]
+    #[error("manifest has no config: not a container image")]
     NoConfig,
-    #[error("index has no image for {wanted}: it has {found}")]
+    #[error("index has no image for {wanted}; available: {found}")]
     Platform { wanted: String, found: String },
-    #[error("config names {diff_ids} layers, the manifest {layers}")]
+    #[error("config lists {diff_ids} layers, but the manifest lists {layers}")]
     Count { diff_ids: usize, layers: usize },
 }
 
@@ -113,13 +115,12 @@ where
 }
 
 impl Manifest {
-    /// Reads the bytes of a manifest.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
         let raw: Raw = serde_json::from_slice(bytes).map_err(ManifestError::Json)?;
         if raw.schema_version == Some(1) {
             return Err(ManifestError::Schema1);
         }
-        // The media type inside is optional in OCI; the shape says the same.
+        // `mediaType` is optional in OCI. Without it, the fields present determine the type.
         let is_index = match raw.media_type.as_deref() {
             None | Some("") => raw.manifests.is_some(),
             Some(OCI_INDEX | DOCKER_LIST) => true,
@@ -145,7 +146,7 @@ impl Manifest {
 }
 
 impl Platform {
-    /// The platform of this build of the program.
+    /// Returns the platform that this binary was built for.
     pub fn host() -> Self {
         let (architecture, variant) = match std::env::consts::ARCH {
             "x86_64" => ("amd64", None),
@@ -162,7 +163,8 @@ impl Platform {
         }
     }
 
-    /// How well an image for `other` runs here, higher is better; `None`: not at all.
+    /// Scores an image built for `other` on this platform. Higher is better; `None` means
+    /// incompatible.
     fn fitness(&self, other: &Self) -> Option<u8> {
         if other.os != self.os || other.architecture != self.architecture {
             return None;
@@ -176,13 +178,13 @@ impl Platform {
         match (level(&self.variant), level(&other.variant)) {
             (_, None) => Some(100),
             (Some(ours), Some(theirs)) if theirs <= ours => Some(100 + theirs),
-            // An x86-64 level above the first: whether this processor has it is not known here.
+            // CPU support for higher x86-64 levels is not detected, so prefer the lowest level.
             (None, Some(theirs)) => Some(100_u8.saturating_sub(theirs)),
             (Some(_), Some(_)) => None,
         }
     }
 
-    /// The entry of an index that runs best on this platform; the first of equals.
+    /// Returns the index entry that best matches this platform. The first entry wins a tie.
     pub(crate) fn choose<'a>(
         &self,
         entries: &'a [Descriptor],
@@ -191,7 +193,7 @@ impl Platform {
         for entry in entries {
             let fitness = match &entry.platform {
                 Some(platform) => self.fitness(platform),
-                // Layout directories of one platform often leave it out.
+                // Single-platform layouts often omit the platform.
                 None => Some(1),
             };
             if let Some(fitness) =
@@ -207,7 +209,8 @@ impl Platform {
     }
 }
 
-/// The platforms of an index for a message, without the attestations that builders add as `unknown/unknown`.
+/// Formats the platforms of an index for an error message. Omits attestations, which builders add
+/// as `unknown/unknown`.
 fn listed(entries: &[Descriptor]) -> String {
     let mut found: Vec<String> = entries
         .iter()
@@ -280,7 +283,7 @@ mod tests {
         let error = platform("s390x", None).choose(&index[..3]).unwrap_err().to_string();
         assert_eq!(
             error,
-            "index has no image for linux/s390x: it has linux/amd64/v3, windows/amd64"
+            "index has no image for linux/s390x; available: linux/amd64/v3, windows/amd64"
         );
     }
 
@@ -298,7 +301,7 @@ mod tests {
     fn what_is_not_an_image_is_refused_by_its_fault() {
         let digest = Digest::of(b"x");
         let refused = |text: String| Manifest::parse(text.as_bytes()).unwrap_err().to_string();
-        assert!(refused("<html>".into()).contains("not JSON"));
+        assert!(refused("<html>".into()).contains("invalid manifest JSON"));
         assert!(refused(r#"{"schemaVersion":1,"fsLayers":[]}"#.into()).contains("schema 1"));
         assert!(
             refused(r#"{"schemaVersion":2,"mediaType":"text/plain"}"#.into())

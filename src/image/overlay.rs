@@ -1,8 +1,9 @@
-//! ◇ Layers as one file system: plain functions on paths, for whoever runs the container.
+//! Mounts image layers as an overlayfs root file system. Called by the container driver.
 //!
-//! mount(2) takes one page of options, which forty layers of long paths fill. Every directory is therefore opened and
-//! named `/proc/self/fd/N`: short, free of characters that would need escaping, and without changing the directory
-//! of the process. The kernel resolves the names while mounting, so the descriptors may be closed after.
+//! mount(2) accepts one page of options, which about forty long layer paths would fill. Each
+//! directory is therefore opened and passed as `/proc/self/fd/N`. That form is short, needs no
+//! escaping, and avoids changing the working directory. The kernel resolves the paths during the
+//! mount, so the descriptors can be closed afterwards.
 
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -14,30 +15,30 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::{MntFlags, MsFlags, umount2};
 use nix::sys::stat::Mode;
 
-/// What overlayfs makes of a page, less the ending zero.
+/// Maximum length of the mount options: one page, minus the terminating NUL.
 const MAX_OPTIONS: usize = 4095;
 
-/// Why layers could not be mounted.
+/// Failure to mount or unmount an overlay.
 #[derive(Debug, thiserror::Error)]
 pub enum OverlayError {
-    #[error("overlay of no layers")]
+    #[error("an overlay needs at least one layer")]
     NoLayers,
-    #[error("overlay directory `{path}`")]
+    #[error("failed to prepare overlay directory `{path}`")]
     Directory {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("overlay of {layers} layers at `{target}`: more than the kernel takes")]
+    #[error("overlay of {layers} layers at `{target}` exceeds the kernel's limit on mount options")]
     TooMany { target: PathBuf, layers: usize },
-    #[error("overlay of {layers} layers at `{target}`: mount")]
+    #[error("failed to mount overlay of {layers} layers at `{target}`")]
     Mount {
         target: PathBuf,
         layers: usize,
         #[source]
         source: io::Error,
     },
-    #[error("overlay at `{target}`: unmount")]
+    #[error("failed to unmount overlay at `{target}`")]
     Unmount {
         target: PathBuf,
         #[source]
@@ -45,8 +46,9 @@ pub enum OverlayError {
     },
 }
 
-/// Mounts `layers` (lowest first) at `target` with changes going to `upper`, which then has the owner and mode of the
-/// image's root. `work` is an empty directory on the file system of `upper`. All directories must exist.
+/// Mounts `layers` (base layer first) at `target`. Writes go to `upper`, which is given the owner
+/// and mode of the image's root directory. `work` must be an empty directory on the same file
+/// system as `upper`. All directories must exist.
 pub fn mount(
     layers: &[PathBuf],
     upper: &Path,
@@ -67,7 +69,7 @@ pub fn mount(
     let (upper, work) = (directory(upper)?, directory(work)?);
     let opened =
         layers.iter().map(|layer| directory(layer)).collect::<Result<Vec<OwnedFd>, _>>()?;
-    // The kernel wants the topmost first.
+    // `lowerdir` lists the topmost layer first.
     let lower: Vec<String> = opened.iter().rev().map(name).collect();
     let options =
         format!("lowerdir={},upperdir={},workdir={}", lower.join(":"), name(&upper), name(&work));
@@ -84,7 +86,8 @@ pub fn mount(
     })
 }
 
-/// Takes the mount away at once; what still uses it goes on with it. Not being mounted is no error.
+/// Unmounts `target` lazily: processes that still use the mount keep access. Succeeds if nothing is
+/// mounted there.
 pub fn unmount(target: &Path) -> Result<(), OverlayError> {
     match umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => Ok(()),

@@ -1,4 +1,5 @@
-//! ◆ The path of an entry in an archive, taken apart: what may be opened below a layer's root.
+//! Parses and validates the paths of layer entries, including whiteouts.
+//! Pure: no I/O, clock or randomness.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -7,38 +8,38 @@ use std::path::PathBuf;
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 
-/// What a path in a layer means.
+/// Meaning of a path in a layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Place<'a> {
     /// The layer's root itself.
     Root,
     /// `name` in the directory `parent`, which is relative and may be empty.
     Entry { parent: PathBuf, name: &'a OsStr },
-    /// What lower layers have as `name` in `parent` is gone.
+    /// Hides `name` in `parent` in all lower layers.
     Whiteout { parent: PathBuf, name: &'a OsStr },
-    /// What lower layers have in `parent` is gone.
+    /// Hides the contents of `parent` in all lower layers.
     Opaque { parent: PathBuf },
-    /// Bookkeeping of an old union file system.
+    /// AUFS metadata.
     Ignored,
 }
 
-/// Why a path cannot be unpacked.
+/// Reason a path cannot be unpacked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PathFault {
-    #[error("path leads out of the image with `..`")]
+    #[error("path escapes the image with `..`")]
     Escape,
-    #[error("path has a zero byte")]
+    #[error("path contains a NUL byte")]
     Zero,
     #[error("path is longer than 4095 bytes")]
     Long,
     #[error("path is empty")]
     Empty,
-    #[error("whiteout names nothing that can be removed")]
+    #[error("invalid whiteout path")]
     Whiteout,
 }
 
-/// The parts of a path. A leading `/` means the layer's root, as in every tar reader; `..` is refused rather
-/// than resolved, as nobody honest writes it.
+/// Splits a path into components. A leading `/` means the layer's root, as in other tar readers.
+/// `..` is rejected instead of resolved, because no legitimate image contains it.
 fn parts(path: &[u8]) -> Result<Vec<&OsStr>, PathFault> {
     if path.is_empty() {
         return Err(PathFault::Empty);
@@ -58,7 +59,7 @@ fn parts(path: &[u8]) -> Result<Vec<&OsStr>, PathFault> {
 }
 
 impl<'a> Place<'a> {
-    /// Where an entry of a layer belongs.
+    /// Parses the path of a layer entry.
     pub(crate) fn of(path: &'a [u8]) -> Result<Self, PathFault> {
         let parts = parts(path)?;
         let Some((name, parents)) = parts.split_last() else { return Ok(Self::Root) };
@@ -85,7 +86,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// The target of a hard link: a path in the same layer.
+    /// Parses the target of a hard link, which is a path in the same layer.
     pub(crate) fn link_target(path: &'a [u8]) -> Result<(PathBuf, &'a OsStr), PathFault> {
         let parts = parts(path)?;
         let (name, parents) = parts.split_last().ok_or(PathFault::Empty)?;

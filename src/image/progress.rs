@@ -1,31 +1,32 @@
-//! ◆ What a pull tells about itself while it goes on.
+//! Progress reporting for image pulls. Pure: no I/O, clock or randomness.
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::digest::Digest;
 
-/// One thing that happened. Digests are those of uncompressed layers, which stay the same wherever a layer comes from.
+/// A progress event. Layers are identified by diff ID, which does not depend on the source or the
+/// compression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// The image has this many layers.
+    /// Number of layers in the image.
     Layers(usize),
-    /// The layer is in the store already.
+    /// The layer is already in the store.
     Present(Digest),
-    /// The layer is being fetched; `bytes` is its compressed length where it is known.
+    /// The layer's download has started. `bytes` is its compressed size, if known.
     Started { layer: Digest, bytes: Option<u64> },
-    /// This many more compressed bytes of the layer have been unpacked.
+    /// Another `bytes` compressed bytes of the layer were unpacked.
     Read { layer: Digest, bytes: u64 },
     /// The layer is verified and in the store.
     Done(Digest),
 }
 
-/// Where events go. Called from several threads; it must return at once.
+/// A progress callback. It is called from several threads and must not block.
 #[derive(Clone)]
 pub struct Progress(Option<Arc<dyn Fn(Event) + Send + Sync>>);
 
 impl Progress {
-    /// Nobody listens.
+    /// Returns a `Progress` that discards all events.
     pub fn none() -> Self {
         Self(None)
     }
@@ -43,6 +44,6 @@ impl Progress {
 
 impl fmt::Debug for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "Progress(listened to)" } else { "Progress(none)" })
+        f.write_str(if self.0.is_some() { "Progress(with listener)" } else { "Progress(none)" })
     }
 }

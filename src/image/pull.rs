@@ -1,10 +1,12 @@
-//! ◇ From a reference to an image in the store: find the manifest, take what is missing, write the image down.
+//! Pulls an image into the store: resolves the manifest, fetches missing layers and writes the
+//! image record.
 //!
 //! ```text
 //! reference → manifest → [index: platform → manifest] → config → layers (3 at a time) → sync → image → name
 //! ```
-//! The image is pinned before its first layer is fetched and published after its last, so garbage collection and other
-//! pulls never see half of one.
+//!
+//! The image is pinned before its first layer is fetched and published after its last, so garbage
+//! collection and concurrent pulls never see a partial image.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -27,25 +29,26 @@ use super::reference::{Name, Reference};
 use super::registry::{Received, RegistryError, Remote, Told};
 use super::store::{Image, Inner, Lease, Request, Store, blocking};
 
-/// Chunks of a download that wait for the thread that unpacks.
+/// Capacity, in chunks, of the channel between a download and its unpacking thread.
 const WAITING_CHUNKS: usize = 32;
-/// As many layers of one image are asked for at once; the store's slots bound them over all images.
+/// Layers of one image that are requested concurrently. The store's semaphore limits the total
+/// across images.
 const LAYERS_AHEAD: usize = 3;
 
-/// Files that hold images.
+/// Local input that contains images.
 pub(crate) enum Files {
     Path(PathBuf),
-    /// An archive that was received.
+    /// An uploaded archive.
     Received(File),
 }
 
-/// What an image is made of, and where that is.
+/// The config of an image and the sources of its layers.
 struct Wanted {
     manifest: Option<Digest>,
     config: Vec<u8>,
-    /// Lowest first.
+    /// Base layer first.
     layers: Vec<Source>,
-    /// Somebody brings it by hand.
+    /// Whether the image comes from `image load`.
     loaded: bool,
 }
 
@@ -54,7 +57,7 @@ enum Source {
     Local(Option<Digest>, Piece),
 }
 
-/// Fetches what the request leads to now.
+/// Resolves `request` at its source and pulls the image.
 pub(crate) async fn pull(
     inner: &Arc<Inner>,
     request: &Request,
@@ -82,7 +85,7 @@ pub(crate) async fn pull(
     install(inner, &image, wanted, std::slice::from_ref(&image), progress).await
 }
 
-/// Takes every image of an archive or a layout directory.
+/// Loads every image in an archive or layout directory.
 pub(crate) async fn load(
     store: &Store,
     files: Files,
@@ -145,7 +148,7 @@ where
 }
 
 enum Answer {
-    /// The store has what the registry has.
+    /// The stored image matches the registry's.
     Unchanged(Arc<Record>, Lease),
     Wanted(Wanted),
 }
@@ -173,7 +176,7 @@ async fn from_registry(
         parsed = Manifest::parse(&bytes).map_err(unusable)?;
     }
     let Manifest::Image { config, layers } = parsed else {
-        return Err(unusable(ManifestError::MediaType("index in an index".to_owned())));
+        return Err(unusable(ManifestError::MediaType("nested index".to_owned())));
     };
     let config = remote.blob(&config, MAX_JSON).await.map_err(refused)?;
     let layers =
@@ -197,7 +200,7 @@ async fn manifest(
     }
 }
 
-/// The image of that manifest, if the store has it under this name; pinned before anybody can remove it.
+/// Returns the stored image, already pinned, if its name still resolves to `manifest`.
 fn unchanged(inner: &Arc<Inner>, image: &str, manifest: &Digest) -> Option<(Arc<Record>, Lease)> {
     let is_same = |target: &&Target| target.manifest == Some(*manifest);
     let id = inner.catalog().name(image).filter(is_same)?.image;
@@ -206,7 +209,7 @@ fn unchanged(inner: &Arc<Inner>, image: &str, manifest: &Digest) -> Option<(Arc<
     inner.is_whole(&record).then_some((record, lease))
 }
 
-/// Keeps layers from garbage collection while they belong to no image yet.
+/// Protects layers from garbage collection until an image references them.
 struct LayerPins {
     inner: Arc<Inner>,
     diff_ids: Vec<Digest>,
@@ -218,7 +221,7 @@ impl Drop for LayerPins {
     }
 }
 
-/// Brings an image into the store and lets `names` lead to it.
+/// Fetches the layers, stores the image and points `names` at it.
 async fn install(
     inner: &Arc<Inner>,
     image: &str,
@@ -266,8 +269,9 @@ fn check(image: &str, config: &Config, layers: usize) -> Result<(), ImageError> 
     }
     let (architecture, host) = (&config.image.architecture, Platform::host());
     if !architecture.is_empty() && *architecture != host.architecture {
-        // Not refused: emulation may be set up, and tools that build from scratch get it wrong.
-        tracing::warn!(image, %architecture, host = %host, "image is for another architecture than this machine's");
+        // Only a warning: emulation may be configured, and some build tools record the wrong
+        // architecture.
+        tracing::warn!(image, %architecture, host = %host, "image architecture differs from the host's");
     }
     Ok(())
 }
@@ -280,10 +284,10 @@ fn record(
     loaded: bool,
 ) -> Result<Record, ImageError> {
     let catalog = inner.catalog();
-    // Brought by hand once, it is kept, whoever fetches it later.
+    // A loaded image stays exempt from collection even if it is pulled later.
     let loaded = loaded || catalog.image(&id).is_some_and(|known| known.loaded);
     let layers = config.diff_ids.iter().map(|diff_id| {
-        // Pinned, so only somebody deleting files by hand can have taken it.
+        // The layer is pinned, so it is missing only if its files were deleted externally.
         let size = catalog
             .layer(diff_id)
             .ok_or_else(|| ImageError::NotPresent { image: image.to_owned() })?;
@@ -293,14 +297,14 @@ fn record(
     Ok(Record { id, config: Arc::new(config.image), layers, loaded })
 }
 
-/// Layers reach the disk before the image that has them does.
+/// Writes the image record, after syncing any layers that are not yet durable.
 async fn write(
     inner: &Arc<Inner>,
     image: &str,
     record: &Arc<Record>,
     config: String,
 ) -> Result<(), ImageError> {
-    // Two names may lead to it at once.
+    // Pulls of two different names may resolve to this image concurrently.
     let _only = inner.fetch_lock(format!("image {}", record.id)).await;
     let must_sync = {
         let catalog = inner.catalog();
@@ -319,7 +323,7 @@ async fn write(
     .await
 }
 
-/// Brings one layer into the store, or waits until somebody else has.
+/// Fetches one layer into the store, or waits for a concurrent fetch of the same layer.
 async fn layer(
     inner: &Arc<Inner>,
     image: &str,
@@ -336,13 +340,13 @@ async fn layer(
     let _slot = inner.slots.acquire().await.map_err(stopped)?;
     match source {
         Source::Remote(remote, blob) => {
-            // Some tools leave the length out.
+            // Some tools omit the size.
             let length = if blob.size == 0 { u64::MAX } else { blob.size };
             let bytes = (blob.size > 0).then_some(blob.size);
             progress.tell(Event::Started { layer: diff_id, bytes });
             let expected = Expected { blob: Some((blob.digest, length)), diff_id };
             let (sender, receiver) = mpsc::channel(WAITING_CHUNKS);
-            // The sender goes when this is done, so the reader learns that nothing more comes.
+            // Moving the sender into the future drops it on completion, which unblocks the reader.
             let sending = async move { remote.send(&blob, &sender).await };
             let unpacking = unpack(inner, image, Received::new(receiver), expected, progress);
             let (sent, unpacked) = futures::join!(sending, unpacking);
@@ -357,7 +361,7 @@ async fn layer(
     }
 }
 
-/// Unpacks a blob in a thread of its own and publishes the layer.
+/// Unpacks a blob on a blocking thread and publishes the layer.
 async fn unpack<R: Read + Send + 'static>(
     inner: &Arc<Inner>,
     image: &str,
@@ -383,7 +387,7 @@ async fn unpack<R: Read + Send + 'static>(
     .await
 }
 
-/// Tells how much of a blob has been read.
+/// A reader that reports the bytes read as progress events.
 struct Telling<R> {
     reader: R,
     layer: Digest,

@@ -1,13 +1,15 @@
-//! ◆ What people call an image: a name in a registry, a file or directory on this machine, or an id.
+//! Image references: a name in a registry, a local file or directory, or an image ID.
 //!
 //! ```text
 //! nginx                              docker.io/library/nginx:latest
-//! host:5000/team/app:1.2@sha256:…    that registry; the digest decides, the tag is for people
+//! host:5000/team/app:1.2@sha256:…    a named registry; the digest overrides the tag
 //! oci:/dir[:tag]                     an OCI layout directory
-//! oci-archive:/file.tar[:tag]        the same, as a tar file
-//! docker-archive:/file.tar[:name]    what `docker save` writes
+//! oci-archive:/file.tar[:tag]        an OCI layout in a tar file
+//! docker-archive:/file.tar[:name]    the output of `docker save`
 //! sha256:…                           an image that is already in the store
 //! ```
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -18,7 +20,8 @@ use super::digest::{Digest, DigestError};
 const DEFAULT_REGISTRY: &str = "docker.io";
 const DEFAULT_TAG: &str = "latest";
 
-/// A parsed reference. Its `Display` is canonical: two references to the same thing print the same.
+/// A parsed image reference. `Display` prints the canonical form, so equivalent references print
+/// the same.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Reference {
     Registry(Name),
@@ -33,24 +36,28 @@ pub enum Reference {
 pub struct Name {
     registry: String,
     repository: String,
-    /// Absent only when there is a digest.
+    /// `None` only if there is a digest.
     tag: Option<String>,
     digest: Option<Digest>,
 }
 
-/// Why a text is not a reference: the part at fault, as it was written.
+/// Failure to parse a reference. Each variant quotes the invalid part.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
     #[error("image reference is empty")]
     Empty,
-    #[error("image reference `{reference}`: after the `@`")]
+    #[error("image reference `{reference}`: invalid digest")]
     Digest { reference: String, source: DigestError },
     #[error(
-        "image reference `{reference}`: registry `{registry}` is not a host name, an address or either with a port; a file is named as `docker-archive:/path` or `oci:/path`"
+        "image reference `{reference}`: invalid registry `{registry}`: expected a host name \
+         or IP address with an optional port; for a local file use `docker-archive:/path` or \
+         `oci:/path`"
     )]
     Registry { reference: String, registry: String },
     #[error(
-        "image reference `{reference}`: repository `{repository}` must be lower-case letters, digits and single separators (`.` `_` `__` `-` `/`), at most 255 long; a file is named as `docker-archive:/path` or `oci:/path`"
+        "image reference `{reference}`: repository `{repository}` must be lower-case letters, \
+         digits and single separators (`.` `_` `__` `-` `/`), at most 255 characters; for a \
+         local file use `docker-archive:/path` or `oci:/path`"
     )]
     Repository { reference: String, repository: String },
     #[error(
@@ -62,12 +69,12 @@ pub enum ReferenceError {
 }
 
 impl Name {
-    /// The registry as people write it, `docker.io` when none was written.
+    /// Returns the registry host, or `docker.io` if the reference has none.
     pub fn registry(&self) -> &str {
         &self.registry
     }
 
-    /// The repository, with `library/` in front of a bare name of Docker's registry.
+    /// Returns the repository. Single-component names on Docker Hub have the prefix `library/`.
     pub fn repository(&self) -> &str {
         &self.repository
     }
@@ -82,7 +89,8 @@ impl Name {
 }
 
 impl Reference {
-    /// Whether the reference names no more than what `latest` is today. Nomad: such images are always pulled again.
+    /// Whether the reference has the tag `latest` and no digest. Nomad always pulls such images
+    /// again.
     pub fn is_latest(&self) -> bool {
         match self {
             Self::Registry(name) => {
@@ -100,7 +108,8 @@ impl FromStr for Reference {
     type Err = ReferenceError;
 
     fn from_str(written: &str) -> Result<Self, ReferenceError> {
-        // Nomad: the docker driver takes `https://` off, and its users paste it; skopeo's users write `docker://`.
+        // Nomad's Docker driver strips `https://`, so existing jobs contain it. `docker://` is
+        // skopeo's syntax.
         let text = ["docker://", "https://"]
             .iter()
             .find_map(|scheme| written.strip_prefix(scheme))
@@ -130,9 +139,9 @@ impl FromStr for Reference {
     }
 }
 
-/// `/path[:suffix]`. A path with a colon in it needs a suffix of its own, even an empty one.
+/// Splits `/path[:suffix]` at the first colon. An empty suffix counts as none.
 fn split_path(written: &str, rest: &str) -> Result<(PathBuf, Option<String>), ReferenceError> {
-    // docker-archive names contain slashes and colons themselves, so the first colon divides.
+    // A `docker-archive` name can itself contain slashes and colons.
     let (path, suffix) =
         rest.split_once(':').map_or((rest, None), |(path, suffix)| (path, Some(suffix)));
     if !path.starts_with('/') || path.contains('\0') {
@@ -181,8 +190,8 @@ fn parse_name(written: &str, text: &str) -> Result<Name, ReferenceError> {
     Ok(Name { registry: registry.to_owned(), repository, tag, digest })
 }
 
-/// The first part is a registry when it cannot be a repository: it has a dot or a port, is `localhost`, or
-/// has an upper-case letter.
+/// Splits off the registry. The first component is a registry if it has a dot, a port or an
+/// upper-case letter, or is `localhost`.
 fn split_registry(text: &str) -> (&str, &str) {
     match text.split_once('/') {
         Some(("index.docker.io" | "registry-1.docker.io" | DEFAULT_REGISTRY, rest)) => {
@@ -313,7 +322,7 @@ mod tests {
             format!("docker.io/library/nginx@sha256:{HEX}")
         );
         assert_eq!(shown(&format!("sha256:{HEX}")), format!("sha256:{HEX}"));
-        // Too short to be an id: a repository named sha256 with a tag.
+        // Too short for an ID, so this is the repository `sha256` with a tag.
         assert_eq!(shown("sha256:1"), "docker.io/library/sha256:1");
     }
 

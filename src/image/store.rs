@@ -1,4 +1,4 @@
-//! ◇ The store of images of one node.
+//! The node's image store: lookup, pull, load, removal and garbage collection.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -22,40 +22,42 @@ use super::registry::{Registries, RegistryConfig};
 use super::unpack::UnpackLimit;
 use super::upload::Upload;
 
-/// Layers fetched and unpacked at once, over all images.
+/// Maximum number of layers fetched and unpacked concurrently, across all images.
 const PARALLEL_LAYERS: usize = 3;
 
-/// What an operator may set.
+/// Operator settings of the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreConfig {
     pub registry: RegistryConfig,
     pub limit: UnpackLimit,
 }
 
-/// When to ask where an image comes from although the store has one of that name.
+/// Controls whether the source is consulted when the store already has an image of that name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PullPolicy {
-    /// Only when the store has none. Files of this machine are always looked at: that costs nothing.
+    /// Pull only if the image is missing. Local files are always re-read, because that is cheap.
     #[default]
     IfNotPresent,
-    /// Each time; layers that are there are not fetched again. Nomad: `force_pull`, and tag `latest`.
+    /// Always resolve the reference; layers already stored are reused. Used for Nomad's
+    /// `force_pull` and the tag `latest`.
     Always,
-    /// Not at all.
+    /// Never pull.
     Never,
 }
 
-/// What [`Store::ensure`] is asked for.
+/// Parameters of [`Store::ensure`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     pub reference: Reference,
     pub auth: Auth,
     pub policy: PullPolicy,
-    /// This machine's when not given.
+    /// Defaults to the host's platform.
     pub platform: Option<Platform>,
 }
 
 impl Request {
-    /// The image for this machine, as configured, fetched if the store has none.
+    /// Creates a request for the host's platform, with the configured credentials and
+    /// `IfNotPresent`.
     pub fn new(reference: Reference) -> Self {
         Self { reference, auth: Auth::default(), policy: PullPolicy::default(), platform: None }
     }
@@ -70,7 +72,7 @@ impl Request {
         Self { auth, ..self }
     }
 
-    /// The image for another platform than this machine's, where one is given.
+    /// Sets the platform. `None` selects the host's.
     #[must_use]
     pub fn for_platform(self, platform: Option<Platform>) -> Self {
         Self { platform, ..self }
@@ -80,7 +82,8 @@ impl Request {
         self.platform.clone().unwrap_or_else(Platform::host)
     }
 
-    /// What the store files the answer under: one reference leads to an image for each platform.
+    /// Returns the catalog key. It includes any non-host platform, because one reference resolves
+    /// to a different image on each.
     pub(crate) fn name(&self) -> String {
         match &self.platform {
             Some(platform) if *platform != Platform::host() => {
@@ -91,7 +94,7 @@ impl Request {
     }
 }
 
-/// The images of a node. Clones share everything.
+/// The node's image store. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
@@ -103,33 +106,33 @@ pub(crate) struct Inner {
     pub(crate) config: StoreConfig,
     pub(crate) registries: Registries,
     pub(crate) slots: Semaphore,
-    /// What is there and who uses it. Never held across an await or for more than renames.
+    /// Never held across an await, or for I/O slower than a rename.
     catalog: Mutex<Catalog>,
-    /// One lock per thing being fetched, so that it is fetched once.
+    /// One lock per image or layer being fetched, to deduplicate concurrent fetches.
     fetching: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
-    /// What this store wrote into `names.json` last. Whoever writes the file holds this.
+    /// Last contents written to `names.json`. The lock also serializes writes to that file.
     saved_names: Arc<tokio::sync::Mutex<Option<BTreeMap<String, Target>>>>,
     opened: Instant,
-    /// Told when an image is let go.
+    /// Notified when a lease is dropped.
     released: Notify,
 }
 
-/// An image that is ready to run. While any clone of it exists, the store keeps it.
+/// An image that is ready to run. It stays in the store while any clone exists.
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// The digest of its configuration.
+    /// Digest of the image config.
     pub id: Digest,
-    /// What it was asked for by.
+    /// The reference that was requested.
     pub reference: Reference,
-    /// Its layers as lowerdirs of overlayfs, lowest first. Never empty.
+    /// Layer directories for use as overlayfs lowerdirs, base layer first. Never empty.
     pub layers: Vec<PathBuf>,
     pub config: Arc<ImageConfig>,
-    /// Uncompressed bytes, shared layers included.
+    /// Uncompressed size in bytes, including shared layers.
     pub size: u64,
     _lease: Arc<Lease>,
 }
 
-/// Keeps an image in the store until dropped.
+/// Pins an image in the store until dropped.
 #[derive(Debug)]
 pub(crate) struct Lease {
     inner: Arc<Inner>,
@@ -144,23 +147,23 @@ impl Drop for Lease {
     }
 }
 
-/// A line of the list of images.
+/// One entry of the image list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
     pub id: Digest,
-    /// Canonical references; empty when a later pull has taken them.
+    /// Canonical references. Empty if later pulls have moved all of them to other images.
     pub references: Vec<String>,
     pub size: u64,
     pub layers: usize,
     pub in_use: bool,
 }
 
-/// What was removed.
+/// Result of a removal or garbage collection.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Removed {
     pub images: Vec<Digest>,
     pub layers: usize,
-    /// Uncompressed bytes of those layers.
+    /// Uncompressed size of the removed layers, in bytes.
     pub bytes: u64,
 }
 
@@ -174,7 +177,7 @@ impl Inner {
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Waits for whoever else fetches the thing of that name.
+    /// Acquires the fetch lock for `name`, waiting for any concurrent fetch to finish.
     pub(crate) async fn fetch_lock(&self, name: String) -> OwnedMutexGuard<()> {
         let lock = {
             let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
@@ -189,32 +192,35 @@ impl Inner {
         lock.lock_owned().await
     }
 
-    /// Keeps an image, which need not be in the catalog yet.
+    /// Pins an image. The image does not have to be in the catalog yet.
     pub(crate) fn lease(self: &Arc<Self>, id: Digest) -> Lease {
         let now = self.now_ms();
         self.catalog().pin(id, now);
         Lease { inner: Arc::clone(self), id }
     }
 
-    /// Whether all layers of an image are still on disk. Those that somebody has deleted are forgotten.
+    /// Whether all layers of an image are still on disk. Drops externally deleted layers from the
+    /// catalog.
     pub(crate) fn is_whole(&self, record: &Record) -> bool {
         let diff_ids = record.layers.iter().map(|layer| layer.diff_id);
         let lost: BTreeSet<Digest> =
             diff_ids.filter(|diff_id| !self.disk.layer(diff_id).is_dir()).collect();
         if !lost.is_empty() {
-            tracing::warn!(image = %record.id, ?lost, "layers have vanished from the image store");
+            tracing::warn!(image = %record.id, ?lost, "layers are missing from the image store");
             self.catalog().lose_layers(&lost);
         }
         lost.is_empty()
     }
 
-    /// Writes the names as they now are, unless the file has them: each start of a task may ask, and would wait for the disk.
+    /// Writes `names.json` if the names have changed. Every task start may call this, so a
+    /// redundant write would delay it.
     pub(crate) async fn save_names(self: &Arc<Self>) -> Result<(), ImageError> {
         let inner = Arc::clone(self);
         let mut saved = Arc::clone(&self.saved_names).lock_owned().await;
-        blocking("names of images", move || {
+        blocking("image names", move || {
             let names = inner.catalog().names().clone();
-            // A write that fails may have replaced the file all the same.
+            // `take` clears the cached copy, because a failed write may still have replaced the
+            // file.
             if saved.take().as_ref() != Some(&names) {
                 inner.disk.write_names(&names)?;
             }
@@ -225,7 +231,7 @@ impl Inner {
     }
 }
 
-/// Runs `work` on a thread that may block.
+/// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T, F>(image: &str, work: F) -> Result<T, ImageError>
 where
     T: Send + 'static,
@@ -241,7 +247,8 @@ where
 }
 
 impl Store {
-    /// Opens the store in `dir`, or makes it, and removes what a crash has left. One process at a time.
+    /// Opens or creates the store in `dir` and removes files left by a crash. Fails if another
+    /// process has it open.
     pub fn open(dir: &Path, config: StoreConfig) -> Result<Self, ImageError> {
         let disk = Disk::open(dir)?;
         let contents = disk.load()?;
@@ -256,7 +263,7 @@ impl Store {
             catalog.set_name(name, target);
         }
         let leftovers = disk.leftovers()?;
-        // A big one takes a while; nobody waits for it if there is a thread to do it.
+        // Removing large leftovers is slow, so do it in the background if there is a runtime.
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) if !leftovers.is_empty() => {
                 drop(runtime.spawn_blocking(|| Disk::sweep(leftovers)));
@@ -279,8 +286,10 @@ impl Store {
         })
     }
 
-    /// The image `request.reference` leads to, fetched if need be. Asked for twice at once, it is fetched once; dropping
-    /// the future gives the fetching up and leaves nothing but finished layers.
+    /// Returns the requested image, pulling it if necessary. Concurrent requests for one image
+    /// share a single pull.
+    ///
+    /// Dropping the future cancels the pull. Only completed layers remain.
     pub async fn ensure(
         &self,
         request: &Request,
@@ -294,7 +303,8 @@ impl Store {
             return Err(ImageError::NotPresent { image: name });
         }
         let _only = self.inner.fetch_lock(name).await;
-        // Somebody else may have fetched it meanwhile; `Always` still asks, which then costs one request.
+        // A concurrent pull may have finished while this one waited. `Always` still contacts the
+        // registry, at the cost of one request.
         if let Some(image) = self.present(request) {
             return Ok(image);
         }
@@ -302,12 +312,13 @@ impl Store {
         Ok(self.image(request.reference.clone(), &record, lease))
     }
 
-    /// The image `reference` leads to, if the store has it: to keep it after a restart, or to look at it.
+    /// Returns the stored image for `reference` without pulling. Used to inspect an image, or to
+    /// pin it again after a restart.
     pub fn get(&self, reference: &Reference) -> Option<Image> {
         self.find(&Request::new(reference.clone()))
     }
 
-    /// The image `request` leads to, if the store has it, whatever its policy says.
+    /// Returns the stored image for `request`, ignoring its pull policy.
     pub fn find(&self, request: &Request) -> Option<Image> {
         self.present(&request.clone().policy(PullPolicy::Never))
     }
@@ -330,8 +341,8 @@ impl Store {
     }
 
     pub(crate) fn image(&self, reference: Reference, record: &Record, lease: Lease) -> Image {
-        // The kernel takes no directory twice, and builders write the same empty layer for each step that changes nothing. Under
-        // its upper self a layer shows nothing.
+        // overlayfs rejects duplicate lowerdirs, and builders emit the same empty layer for every
+        // step that changes nothing. Keep the topmost copy, which hides the lower ones completely.
         let mut seen = BTreeSet::new();
         let from_top = record.layers.iter().rev().filter(|layer| seen.insert(layer.diff_id));
         let mut layers: Vec<PathBuf> =
@@ -350,8 +361,9 @@ impl Store {
         }
     }
 
-    /// Takes the images of an archive or layout directory into the store, under the names it has for them, or under
-    /// `name` when it is given and there is one image. Images without a usable name are kept by their id.
+    /// Loads the images of an archive or layout directory under their recorded names. `name`
+    /// overrides the recorded name and requires exactly one image. Images without a usable name are
+    /// reachable by ID only.
     pub async fn load(
         &self,
         path: &Path,
@@ -361,12 +373,12 @@ impl Store {
         super::pull::load(self, Files::Path(path.to_owned()), name, progress).await
     }
 
-    /// Begins to receive an archive for [`Store::load_upload`].
+    /// Starts receiving an archive for [`Store::load_upload`].
     pub fn upload(&self) -> Result<Upload, ImageError> {
         Upload::begin(self.inner.disk.tmp(), self.inner.config.limit.bytes)
     }
 
-    /// As [`Store::load`], of an archive that was received.
+    /// Like [`Store::load`], for an uploaded archive.
     pub async fn load_upload(
         &self,
         upload: Upload,
@@ -377,7 +389,7 @@ impl Store {
         super::pull::load(self, Files::Received(file), name, progress).await
     }
 
-    /// Every image, by id.
+    /// Lists all images, sorted by ID.
     pub fn list(&self) -> Vec<Summary> {
         let catalog = self.inner.catalog();
         let summary = |record: &Arc<Record>| Summary {
@@ -390,13 +402,13 @@ impl Store {
         catalog.images().map(summary).collect()
     }
 
-    /// Takes the name away, and with its last name the image; an id takes the image with all its names. Refused
-    /// while the image is in use.
+    /// Removes a name, and the image too if that was its last name. An ID removes the image with
+    /// all its names. Removing an image that is in use fails.
     pub async fn remove(&self, reference: &Reference) -> Result<Removed, ImageError> {
         self.remove_for(&Request::new(reference.clone())).await
     }
 
-    /// As [`Store::remove`], of the image that `request` leads to; its platform counts.
+    /// Like [`Store::remove`], but honours the platform of `request`.
     pub async fn remove_for(&self, request: &Request) -> Result<Removed, ImageError> {
         let name = request.name();
         let (inner, by, named) = (Arc::clone(&self.inner), request.reference.clone(), name.clone());
@@ -413,14 +425,15 @@ impl Store {
             take_away(&inner.disk, &removal)
         })
         .await?;
-        // First: on a full disk there is room for the names after that. Those of images that are gone say nothing.
+        // Sweep first, so that a full disk has space for `names.json`. Names of removed images are
+        // ignored on load.
         let removed = self.sweep_removed(removed).await?;
         self.inner.save_names().await?;
         Ok(removed)
     }
 
-    /// Removes images that nobody uses: not pinned by an [`Image`], not in `in_use`, and idle for `min_idle`; and
-    /// the layers that then no image has.
+    /// Removes images that are not pinned by an [`Image`], not in `in_use`, and idle for at least
+    /// `min_idle`. Then removes unreferenced layers.
     pub async fn gc(
         &self,
         in_use: &BTreeSet<Digest>,
@@ -429,26 +442,27 @@ impl Store {
         let (inner, in_use) = (Arc::clone(&self.inner), in_use.clone());
         let removed = blocking("garbage collection", move || {
             let idle_ms = u64::try_from(min_idle.as_millis()).unwrap_or(u64::MAX);
-            // Before the store was opened nothing is known to be idle.
+            // Usage before the store was opened is unknown, so idle time counts from then.
             let since_ms = inner.now_ms().checked_sub(idle_ms).map_or(0, |since| since + 1);
             let mut catalog = inner.catalog();
             let removal = catalog.collect(&in_use, since_ms);
             take_away(&inner.disk, &removal)
         })
         .await?;
-        // First: on a full disk there is room for the names after that. Those of images that are gone say nothing.
+        // Sweep first, so that a full disk has space for `names.json`. Names of removed images are
+        // ignored on load.
         let removed = self.sweep_removed(removed).await?;
         self.inner.save_names().await?;
         Ok(removed)
     }
 
-    /// Says that a task runs the image, so that [`Store::collect_spent`] removes it after its last one.
+    /// Records that a task uses the image, which makes it eligible for [`Store::collect_spent`].
     pub fn note_task(&self, image: &Image) {
         self.inner.catalog().note_task(image.id);
     }
 
-    /// Removes images that tasks have run and that nobody has used for `delay`, except those that were loaded by hand.
-    /// Says in how long the next may go.
+    /// Removes task images that have been unused for `delay`, except loaded ones. Also returns the
+    /// time until the next one expires.
     pub async fn collect_spent(
         &self,
         delay: Duration,
@@ -470,7 +484,7 @@ impl Store {
         Ok((removed, next))
     }
 
-    /// Completes when somebody has let an image go since it was last asked. For one who waits.
+    /// Completes once an image has been released since the previous call. Supports a single waiter.
     pub async fn released(&self) {
         self.inner.released.notified().await;
     }
@@ -487,7 +501,7 @@ impl Store {
     }
 }
 
-/// Whether where the image comes from has to be looked at.
+/// Whether the image's source must be consulted even if the store has the image.
 fn must_ask(request: &Request) -> bool {
     match (request.policy, &request.reference) {
         (_, Reference::Id(_)) | (PullPolicy::Never, _) => false,
@@ -502,7 +516,8 @@ fn must_ask(request: &Request) -> bool {
     }
 }
 
-/// Moves what is removed out of sight; called with the catalog locked, so nobody starts to use it in between.
+/// Deletes image records and moves layers to `tmp`. The caller holds the catalog lock, so nothing
+/// can start using them meanwhile.
 fn take_away(disk: &Disk, removal: &Removal) -> Result<(Removed, Vec<PathBuf>), ImageError> {
     for id in &removal.images {
         disk.remove_image(id)?;

@@ -1,8 +1,9 @@
-//! ◇ Writes the entries of one layer below one directory, as overlayfs wants to find them.
+//! Writes the entries of one layer into a directory, in overlayfs format.
 //!
-//! Every name is resolved by openat2(2) as if the layer's root were `/`, and only directories are resolved; the
-//! last part of a path is created in its parent's descriptor and never followed. So no `..`, absolute path, link
-//! in the path or hard link target reaches anything outside, whatever the order of the entries.
+//! Paths are resolved with openat2(2) as if the layer's root were `/`. Only parent directories are
+//! resolved; the last component is created relative to its parent's descriptor and never followed.
+//! As a result no `..`, absolute path, symlink or hard link target can reach outside the root, in
+//! any order of entries.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -26,14 +27,15 @@ use xattr::FileExt as _;
 use super::path::{PathFault, Place};
 use crate::tar::{Entry, Extent, Kind};
 
-/// What a layer may at most be. Beyond it lies an attack or a mistake; the numbers are far above real images.
+/// Limits on one layer, as protection against decompression bombs. The defaults are far above real
+/// images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnpackLimit {
-    /// Entries of one layer.
+    /// Maximum number of entries.
     pub entries: u64,
-    /// Uncompressed bytes of one layer; a file's holes count.
+    /// Maximum uncompressed size in bytes, including the holes of sparse files.
     pub bytes: u64,
-    /// How many times its compressed length a layer may have, once it is longer than a gibibyte.
+    /// Maximum compression ratio. Applies only to layers that unpack to more than 1 GiB.
     pub ratio: u64,
 }
 
@@ -43,12 +45,12 @@ impl Default for UnpackLimit {
     }
 }
 
-/// Why an entry could not be written.
+/// Failure to write a layer entry.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryError {
     #[error("refused")]
     Path(#[source] PathFault),
-    #[error("hard link to `{target}` refused")]
+    #[error("invalid hard link target `{target}`")]
     LinkPath {
         target: String,
         #[source]
@@ -56,36 +58,38 @@ pub enum EntryError {
     },
     #[error("hard link to `{target}`, which does not come before it in the same layer")]
     LinkMissing { target: String },
-    #[error("hard link to `{target}`")]
+    #[error("failed to create hard link to `{target}`")]
     Link {
         target: String,
         #[source]
         source: io::Error,
     },
-    #[error("directory it is in")]
+    #[error("failed to open the parent directory")]
     Parent(#[source] io::Error),
-    #[error("cannot be created")]
+    #[error("failed to create the file")]
     Create(#[source] io::Error),
-    #[error("cannot be written")]
+    #[error("failed to write the file")]
     Write(#[source] io::Error),
-    #[error("data cannot be read")]
+    #[error("failed to read the entry's data")]
     Data(#[source] io::Error),
-    #[error("owner, mode or time cannot be set")]
+    #[error("failed to set owner, mode or mtime")]
     Attributes(#[source] io::Error),
-    #[error("attribute `{name}` cannot be set")]
+    #[error("failed to set xattr `{name}`")]
     Xattr {
         name: String,
         #[source]
         source: io::Error,
     },
     #[error(
-        "overlay marker cannot be made: the store must be on a file system that can hold one, and be root's"
+        "failed to create an overlayfs whiteout: the image store needs root and a file system \
+         that supports device nodes and trusted xattrs"
     )]
     Marker(#[source] io::Error),
 }
 
 impl EntryError {
-    /// Whether this machine is at fault, not the image: no room, or a broken or read-only file system.
+    /// Whether the host is at fault and not the image: a full, failing or read-only file system, or
+    /// missing permissions.
     pub(crate) fn is_ours(&self) -> bool {
         let (Self::Create(source) | Self::Write(source) | Self::Attributes(source)) = self else {
             return matches!(self, Self::Marker(_));
@@ -100,21 +104,23 @@ impl EntryError {
     }
 }
 
-/// One layer being written.
+/// Writes one layer.
 #[derive(Debug)]
 pub(crate) struct Unpacker {
     root: File,
-    /// Where replaced entries go: their tree is removed with the rest of the temporary directory.
+    /// Replaced entries are moved here, and removed later with the rest of the temporary directory.
     discard: File,
     discarded: u64,
-    /// Directories get their times last, as every entry changes them.
+    /// Directory mtimes. They are applied last, because creating an entry changes its parent's
+    /// mtime.
     times: Vec<(PathBuf, (i64, u32))>,
-    /// How long their paths are together.
+    /// Approximate memory used by `times`, in bytes.
     remembered: usize,
     buffer: Vec<u8>,
 }
 
-/// Directories with longer paths together than this keep the time at which they were unpacked: a small archive can name millions.
+/// Memory limit for deferred directory mtimes, since a small archive can list millions of
+/// directories. Directories beyond it keep the time of unpacking.
 const REMEMBERED: usize = 32 << 20;
 
 type Result<T> = std::result::Result<T, EntryError>;
@@ -124,21 +130,22 @@ fn at(errno: Errno) -> io::Error {
 }
 
 impl Unpacker {
-    /// Writes below `root`. `discard` is an empty directory on the same file system.
+    /// Creates an unpacker that writes below `root`. `discard` must be an empty directory on the
+    /// same file system.
     pub(crate) fn new(root: File, discard: File) -> Self {
         let (times, buffer) = (Vec::new(), vec![0; 128 << 10]);
         Self { root, discard, discarded: 0, times, remembered: 0, buffer }
     }
 
     fn remember(&mut self, path: PathBuf, mtime: (i64, u32)) {
-        // What the entry itself takes counts too.
+        // 64 bytes approximates the overhead per entry.
         self.remembered += path.as_os_str().len() + 64;
         if self.remembered <= REMEMBERED {
             self.times.push((path, mtime));
         }
     }
 
-    /// Writes one entry; a file's stored bytes come from `data`.
+    /// Writes one entry. File contents are read from `data`.
     pub(crate) fn entry(&mut self, entry: &Entry, data: &mut impl Read) -> Result<()> {
         match Place::of(&entry.path).map_err(EntryError::Path)? {
             Place::Ignored => Ok(()),
@@ -170,11 +177,11 @@ impl Unpacker {
         }
     }
 
-    /// Gives the directories their times. Nothing is written after it.
+    /// Applies the deferred directory mtimes.
     pub(crate) fn finish(self) -> Result<()> {
         for (path, mtime) in self.times.iter().rev() {
             let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
-            // Something else may have taken the name since.
+            // A later entry may have replaced the directory.
             if let Ok(fd) = open_in_root(&self.root, path, flags, Mode::empty()) {
                 let time = TimeSpec::new(mtime.0, mtime.1.into());
                 futimens(&fd, &time, &time).map_err(at).map_err(EntryError::Attributes)?;
@@ -183,7 +190,7 @@ impl Unpacker {
         Ok(())
     }
 
-    /// Opens the directory `path` below the root, making what is missing of it.
+    /// Opens the directory `path` below the root, creating missing components.
     fn directory(&self, path: &Path) -> Result<OwnedFd> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY;
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
@@ -206,7 +213,7 @@ impl Unpacker {
         Ok(parent)
     }
 
-    /// Moves what has the name out of the way.
+    /// Moves the existing entry `name` to the discard directory.
     fn discard(&mut self, parent: &OwnedFd, name: &OsStr) -> Result<()> {
         self.discarded += 1;
         match renameat(parent, name, &self.discard, self.discarded.to_string().as_str()) {
@@ -215,7 +222,7 @@ impl Unpacker {
         }
     }
 
-    /// Runs `make`, and once more without what has the name when there is something.
+    /// Runs `create`. If the name already exists, discards that entry and retries once.
     fn replacing<T>(
         &mut self,
         parent: &OwnedFd,
@@ -282,7 +289,7 @@ impl Unpacker {
         let fd =
             openat(parent, name, flags, Mode::empty()).map_err(at).map_err(EntryError::Create)?;
         if replaces_whiteout {
-            // The lower directory stays gone; this one is new.
+            // The whiteout still applies: the lower directory's contents must stay hidden.
             mark_opaque(&fd)?;
         }
         attributes(&File::from(fd), entry)
@@ -304,7 +311,7 @@ impl Unpacker {
             Err(Errno::EEXIST) => {
                 let (old, new) = (status(&from, file)?, status(parent, name)?);
                 if (old.st_dev, old.st_ino) == (new.st_dev, new.st_ino) {
-                    // The link is there already; discarding it could discard its own target.
+                    // The link already exists. Discarding it could discard its own target.
                     return Ok(());
                 }
                 self.discard(parent, name)?;
@@ -336,7 +343,8 @@ impl Unpacker {
                 if entry.kind == Kind::Symlink {
                     return Ok(());
                 }
-                // Just made here and not a link, so following is harmless: fchmodat(2) cannot refuse to.
+                // fchmodat(2) always follows symlinks. That is safe here: the node was just created
+                // and is not a symlink.
                 let mode = Mode::from_bits_truncate(entry.mode);
                 nix::sys::stat::fchmodat(
                     parent,
@@ -351,7 +359,8 @@ impl Unpacker {
     }
 }
 
-/// A directory that an archive has left out. Its mode is set again, as the agent's umask may be narrow.
+/// Creates a parent directory that the archive omits. Sets the mode explicitly, because the agent's
+/// umask may be restrictive.
 fn make_parent(parent: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
     let mode = Mode::from_bits_truncate(0o755);
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
@@ -361,7 +370,8 @@ fn make_parent(parent: &OwnedFd, name: &OsStr) -> nix::Result<OwnedFd> {
     Ok(made)
 }
 
-/// A whiteout is about lower layers only: what this layer has under the name stays, without what is below it.
+/// Creates a whiteout. Whiteouts apply only to lower layers, so an entry of this layer with the
+/// same name is kept; a directory is marked opaque.
 fn whiteout(parent: &OwnedFd, name: &OsStr) -> Result<()> {
     match mknodat(parent, name, SFlag::S_IFCHR, Mode::empty(), 0) {
         Err(Errno::EEXIST) => {
@@ -411,7 +421,8 @@ fn copy(
     }
 }
 
-/// Owner, then mode, then attributes: each step takes away what a later one sets (set-id bits, capabilities).
+/// Sets owner, mode and xattrs, in that order, because chown clears set-ID bits and file
+/// capabilities.
 fn attributes(file: &File, entry: &Entry) -> Result<()> {
     fchown(file, Some(Uid::from_raw(entry.uid)), Some(Gid::from_raw(entry.gid)))
         .and_then(|()| fchmod(file, Mode::from_bits_truncate(entry.mode)))
@@ -420,9 +431,9 @@ fn attributes(file: &File, entry: &Entry) -> Result<()> {
     for (name, value) in entry.xattrs.iter().filter(|(name, value)| is_kept(name, value)) {
         match file.set_xattr(OsStr::from_bytes(name), value) {
             Ok(()) => {}
-            // A file system without attributes can still run nearly every image.
+            // Almost all images run without their xattrs.
             Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {
-                tracing::debug!(name = %String::from_utf8_lossy(name), "attribute not kept: the file system has none");
+                tracing::debug!(name = %String::from_utf8_lossy(name), "skipping xattr: not supported by the file system");
             }
             Err(source) => {
                 return Err(EntryError::Xattr {
@@ -435,7 +446,8 @@ fn attributes(file: &File, entry: &Entry) -> Result<()> {
     Ok(())
 }
 
-/// File capabilities and users' attributes are the image's; what steers overlayfs and security modules is the host's.
+/// Whether an image may set this xattr. File capabilities and `user.*` are allowed. Attributes that
+/// control overlayfs or security modules are not.
 fn is_kept(name: &[u8], value: &[u8]) -> bool {
     match name {
         b"security.capability" => !value.is_empty(),

@@ -1,5 +1,7 @@
-//! ◇ An archive on its way into the store: received in a file without a name, so that nothing is left of it whatever
-//! happens to the sender, the connection or the agent.
+//! Receives an uploaded image archive.
+//!
+//! The data goes to an unlinked file (`O_TMPFILE`), so a failed client, connection or agent leaves
+//! nothing behind.
 
 use std::fs::File;
 use std::io;
@@ -11,12 +13,13 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::error::ImageError;
 
-/// Free space that an upload leaves: the state of the agent is likely to be on the same disk.
+/// Disk space that an upload must leave free, because the agent's state is probably on the same
+/// disk.
 const RESERVE: u64 = 512 << 20;
-/// How many bytes are received between two looks at the free space.
+/// Bytes received between checks of the free disk space.
 const LOOK_EVERY: u64 = 16 << 20;
 
-/// An archive being received. Dropping it gives it up.
+/// An archive upload in progress. Dropping it discards the data.
 #[derive(Debug)]
 pub struct Upload {
     file: tokio::fs::File,
@@ -26,7 +29,7 @@ pub struct Upload {
     look_at: u64,
 }
 
-/// A file without a name in the directory `dir`.
+/// Creates an unlinked file in `dir`.
 pub(crate) fn nameless(dir: &Path) -> io::Result<File> {
     let flags = OFlag::O_TMPFILE | OFlag::O_RDWR | OFlag::O_CLOEXEC;
     Ok(File::from(nix::fcntl::open(dir, flags, Mode::from_bits_truncate(0o600))?))
@@ -38,17 +41,17 @@ fn free(file: &tokio::fs::File) -> io::Result<u64> {
 }
 
 impl Upload {
-    /// Begins to receive in the directory `dir`, at most `most` bytes.
+    /// Starts an upload of at most `max_bytes` in `dir`.
     pub(crate) fn begin(dir: PathBuf, most: u64) -> Result<Self, ImageError> {
         let file = nameless(&dir).map_err(|source| ImageError::Store {
-            action: "make a file in",
+            action: "create a file in",
             path: dir.clone(),
             source,
         })?;
         Ok(Self { file: tokio::fs::File::from_std(file), dir, length: 0, most, look_at: 0 })
     }
 
-    /// Takes the next bytes.
+    /// Appends `bytes`. Fails if the archive is too large or the disk is nearly full.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
         self.length = self.length.saturating_add(bytes.len() as u64);
         if self.length > self.most {
@@ -69,7 +72,7 @@ impl Upload {
         ImageError::Store { action: "write an archive in", path: self.dir.clone(), source }
     }
 
-    /// Everything has come.
+    /// Flushes and returns the complete file.
     pub(crate) async fn end(mut self) -> Result<File, ImageError> {
         self.file.flush().await.map_err(|source| self.failed(source))?;
         Ok(self.file.into_std().await)

@@ -1,5 +1,5 @@
-//! ◆ A job that is written in the API's own JSON. Names match in any case, unknown names are dropped, and durations are
-//! numbers of nanoseconds.
+//! Parses a job in the API's JSON format. Field names are case-insensitive, unknown fields are
+//! dropped, and durations are nanoseconds. Pure: no I/O, clock or randomness.
 
 use serde_json::Value as Out;
 
@@ -10,7 +10,7 @@ use super::json::{self, Json, JsonNode};
 use super::schema::{Field, JOB, Kind, Object, Table};
 use super::source::{FileId, Source, Span, Texts};
 
-/// The job in a text of API JSON, bare or behind `"Job"`.
+/// Parses a job that is bare or wrapped in `"Job"`.
 pub(crate) fn parse(source: &Source) -> Result<Object, ParseError> {
     let mut texts = Texts::default();
     let mut complaints = Complaints::default();
@@ -34,7 +34,7 @@ pub(crate) fn parse(source: &Source) -> Result<Object, ParseError> {
 
 fn member<'j>(json: &'j Json, name: &str) -> Option<&'j Json> {
     let JsonNode::Object(members) = &json.node else { return None };
-    // The last one counts, as in Go.
+    // As in Go, the last duplicate wins.
     members.iter().rev().find(|m| m.name.eq_ignore_ascii_case(name)).map(|m| &m.value)
 }
 
@@ -138,7 +138,7 @@ impl Reader<'_> {
     fn text(&mut self, json: &Json, path: &str) -> Out {
         match &json.node {
             JsonNode::String(text) => Out::from(text.as_str()),
-            // Go: null leaves the empty string.
+            // As in Go, null decodes to the empty string.
             JsonNode::Null => Out::from(""),
             _ => self.wrong(json, path, "a string"),
         }
@@ -187,7 +187,7 @@ impl Reader<'_> {
     }
 }
 
-/// Go: numbers of unknown meaning are 64-bit floats.
+/// Converts schemaless JSON. As in Go, numbers become 64-bit floats.
 fn free(json: &Json) -> Out {
     match &json.node {
         JsonNode::Null => Out::Null,

@@ -1,4 +1,5 @@
-//! ◆ What is wrong with a job file, where, and how it is shown.
+//! Diagnostics for job files: collection, source locations and terminal rendering.
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -6,21 +7,21 @@ use stead_sys::error::Kind;
 
 use super::source::{Place, Span, Texts};
 
-/// More complaints than this are counted, not kept.
+/// Maximum number of stored diagnostics. Further ones are only counted.
 const KEPT: usize = 50;
 
-/// One complaint, still tied to the texts of the run that made it.
+/// Diagnostic whose span has not been resolved to a line and column yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Complaint {
-    /// Where; nothing for what is missing as a whole.
+    /// Source span; `None` if the error concerns the whole input.
     pub span: Option<Span>,
-    /// What kind of thing is wrong.
+    /// Category of the error.
     pub summary: String,
-    /// What exactly, with the name of the thing and what to do.
+    /// Details, with the offending name and a remedy.
     pub detail: String,
 }
 
-/// Complaints in the order in which they were found.
+/// Diagnostics in the order in which they were reported.
 #[derive(Debug, Default)]
 pub(crate) struct Complaints {
     list: Vec<Complaint>,
@@ -28,7 +29,7 @@ pub(crate) struct Complaints {
 }
 
 impl Complaints {
-    /// Adds a complaint; an exact repetition is dropped.
+    /// Adds a diagnostic, unless it is an exact duplicate.
     pub(crate) fn add(
         &mut self,
         span: Span,
@@ -38,12 +39,11 @@ impl Complaints {
         self.push(Complaint { span: Some(span), summary: summary.into(), detail: detail.into() });
     }
 
-    /// Adds a complaint about something that stands nowhere.
+    /// Adds a diagnostic without a location.
     pub(crate) fn add_nowhere(&mut self, summary: impl Into<String>, detail: impl Into<String>) {
         self.push(Complaint { span: None, summary: summary.into(), detail: detail.into() });
     }
 
-    /// Adds a finished complaint.
     pub(crate) fn push(&mut self, complaint: Complaint) {
         if self.list.contains(&complaint) {
             return;
@@ -55,27 +55,26 @@ impl Complaints {
         }
     }
 
-    /// Whether no further complaint will be shown, so that none needs to be worded with care.
+    /// Returns whether further diagnostics are dropped, so that callers can skip costly formatting.
     pub(crate) fn is_full(&self) -> bool {
         self.list.len() >= KEPT
     }
 
-    /// Whether nothing was found.
     pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// How many were found; a mark for [`Complaints::split_off`].
+    /// Returns the number of stored diagnostics, for use as a mark in `split_off`.
     pub(crate) fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Takes back the complaints since a mark, for functions that swallow errors.
+    /// Removes and returns the diagnostics added since `mark`, for `try`, `can` and conditionals.
     pub(crate) fn split_off(&mut self, mark: usize) -> Vec<Complaint> {
         self.list.split_off(mark.min(self.list.len()))
     }
 
-    /// All complaints, located in their texts.
+    /// Resolves all spans and returns the final error.
     pub(crate) fn into_error(self, texts: &Texts) -> ParseError {
         let mut diagnostics: Vec<Diagnostic> = self
             .list
@@ -97,19 +96,20 @@ impl Complaints {
     }
 }
 
-/// One complaint as people read it.
+/// One error in a job file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// Where; nothing for what is missing as a whole.
+    /// Source location; `None` if the error concerns the whole input.
     pub place: Option<Place>,
-    /// What kind of thing is wrong.
+    /// Category of the error.
     pub summary: String,
-    /// What exactly.
+    /// Details of the error.
     pub detail: String,
 }
 
 impl std::fmt::Display for Diagnostic {
-    /// Nomad: `file:line,column-column: summary; detail`, with `<nil>` for nowhere.
+    /// Uses Nomad's format, `file:line,column-column: summary; detail`, with `<nil>` for no
+    /// location.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.place {
             Some(place) => write!(f, "{place}")?,
@@ -119,28 +119,28 @@ impl std::fmt::Display for Diagnostic {
     }
 }
 
-/// Why a job file was refused: everything that was found, in order.
+/// All errors found in a job file, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParseError {
-    /// Never empty.
+    /// The diagnostics. Never empty.
     pub diagnostics: Vec<Diagnostic>,
 }
 
 impl ParseError {
-    /// One complaint that stands nowhere.
+    /// Creates an error with one diagnostic that has no location.
     pub fn nowhere(summary: impl Into<String>, detail: impl Into<String>) -> Self {
         let (summary, detail) = (summary.into(), detail.into());
         Self { diagnostics: vec![Diagnostic { place: None, summary, detail }] }
     }
 
-    /// The input is always to blame.
+    /// Returns the error class, which is always invalid input.
     pub fn kind(&self) -> Kind {
         Kind::Invalid
     }
 }
 
 impl std::fmt::Display for ParseError {
-    /// One line per complaint, as Nomad writes them.
+    /// Writes one line per diagnostic, as Nomad does.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (index, diagnostic) in self.diagnostics.iter().enumerate() {
             if index > 0 {
@@ -154,7 +154,7 @@ impl std::fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// The complaints for a terminal: each with its line and a caret under the place.
+/// Renders the diagnostics for a terminal, each with its source line and carets under the span.
 ///
 /// ```text
 /// web.hcl:3,13-17: Unsuitable value type; Unsuitable value: a number is required
@@ -165,7 +165,7 @@ pub fn format_error(error: &ParseError) -> String {
     let mut out = String::new();
     for diagnostic in &error.diagnostics {
         let told = diagnostic.to_string();
-        // Nomad's word for nowhere tells people nothing. Writing to a String cannot fail.
+        // Omit Nomad's `<nil>` location. Writing to a `String` cannot fail.
         let told = told.strip_prefix("<nil>: ").unwrap_or(&told);
         writeln!(out, "{}", printable(told)).unwrap_or_default();
         if let Some(place) = &diagnostic.place {
@@ -199,7 +199,8 @@ fn underline(out: &mut String, place: &Place) {
     writeln!(out, "  {margin} | {before}{carets}").unwrap_or_default();
 }
 
-/// Control characters of the input never reach a terminal, nor do those that turn the direction of text around.
+/// Replaces control characters and bidirectional overrides, so that input cannot manipulate the
+/// terminal.
 fn printable(text: &str) -> String {
     let hidden = |c: char| {
         c.is_control() && c != '\n' && c != '\t'

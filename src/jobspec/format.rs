@@ -1,35 +1,37 @@
-//! ◆ A job file as people like to read it: indented by its brackets, with one space between words, and `=` and comments of
-//! neighbouring lines below each other. Only spaces change, so what it means cannot.
+//! Canonical HCL formatting: indents by bracket depth, normalizes spacing, and aligns the `=` signs
+//! and comments of adjacent lines. Only spaces change.
 //!
-//! The rules are those of HCL's own library, which editors call when a file is saved (`hclwrite.Format`): what either has written the
-//! other leaves alone.
+//! The rules match `hclwrite.Format`, which editors run on save, so each leaves the other's output
+//! unchanged.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use super::syntax::Input;
 use super::syntax::token::{Kind, Token};
 
-/// A word, or a comment, and the spaces before it.
+/// A token or comment, with the number of spaces before it.
 #[derive(Debug, Clone, Copy)]
 struct Piece<'a> {
-    /// None of a comment.
+    /// `None` for a comment.
     kind: Option<Kind>,
     text: &'a str,
     spaces: usize,
 }
 
-/// A line; a text of several lines is in one.
+/// A logical line. A heredoc belongs to the line that opens it.
 #[derive(Debug, Default)]
 struct Line<'a> {
-    /// The name of a setting, or all of a line that sets nothing.
+    /// The attribute name, or the whole line if it is not an assignment.
     lead: Vec<Piece<'a>>,
-    /// From the `=` on, when the value ends on this line.
+    /// The `=` and the value, if the value ends on this line.
     assign: Vec<Piece<'a>>,
-    /// What is said of it at its end.
+    /// Trailing comment.
     comment: Option<Piece<'a>>,
-    /// How it ends: the last one may not.
+    /// Line terminator; may be empty on the last line.
     end: &'a str,
 }
 
-/// The text with other spaces.
+/// Returns the formatted text.
 pub(crate) fn format(input: Input<'_>, tokens: &[Token]) -> String {
     let mut lines = lines(input, tokens);
     indent(&mut lines);
@@ -50,7 +52,7 @@ pub(crate) fn format(input: Input<'_>, tokens: &[Token]) -> String {
     text
 }
 
-/// What is aligned with that of the lines above and below.
+/// Column that is aligned across adjacent lines.
 #[derive(Debug, Clone, Copy)]
 enum Cell {
     Assign,
@@ -72,7 +74,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// How many columns stand before it.
+    /// Returns the width of everything before `cell`.
     fn columns(&self, cell: Cell) -> usize {
         let before = match cell {
             Cell::Assign => &[],
@@ -103,7 +105,7 @@ fn lines<'a>(input: Input<'a>, tokens: &[Token]) -> Vec<Line<'a>> {
         let gap = input.text.get(at..start).unwrap_or_default();
         at = end;
         if token.kind == Kind::CloseHeredoc {
-            // How far it stands from the margin is a part of the text.
+            // Keep the indentation of a heredoc's closing marker.
             line.lead.push(Piece { kind: None, text: gap, spaces: 0 });
         } else {
             line.lead.extend(comments(gap));
@@ -120,7 +122,7 @@ fn lines<'a>(input: Input<'a>, tokens: &[Token]) -> Vec<Line<'a>> {
     lines
 }
 
-/// The comments between two words.
+/// Returns the comments in the gap between two tokens.
 fn comments(gap: &str) -> impl Iterator<Item = Piece<'_>> {
     let mut rest = gap;
     std::iter::from_fn(move || {
@@ -136,7 +138,7 @@ fn comments(gap: &str) -> impl Iterator<Item = Piece<'_>> {
     })
 }
 
-/// Parts a line into its cells.
+/// Splits a line into its cells.
 fn split(line: &mut Line<'_>) {
     let is_last = |piece: &mut Piece<'_>| {
         piece.kind.is_none() && ["#", "//"].iter().any(|sign| piece.text.starts_with(sign))
@@ -152,7 +154,7 @@ fn split(line: &mut Line<'_>) {
     }
 }
 
-/// How much deeper the text is behind a word.
+/// Returns the change in bracket depth caused by a token.
 fn depth(piece: &Piece<'_>) -> isize {
     match piece.kind {
         Some(Kind::Sign("{" | "[" | "(") | Kind::OpenValue | Kind::OpenControl) => 1,
@@ -161,7 +163,7 @@ fn depth(piece: &Piece<'_>) -> isize {
     }
 }
 
-/// However many brackets a line opens, the next ones stand one step further in, until as many are closed.
+/// Indents one level for each line with unclosed brackets, regardless of how many it opens.
 fn indent(lines: &mut [Line<'_>]) {
     let mut open: Vec<isize> = Vec::new();
     for line in lines {
@@ -196,7 +198,7 @@ fn space(pieces: &mut [Piece<'_>]) {
     }
 }
 
-/// Whether a space stands between two words.
+/// Returns whether a space separates `subject` from `after`.
 fn is_apart(before: Option<Piece<'_>>, subject: Piece<'_>, after: Piece<'_>) -> bool {
     use Kind::{
         CloseHeredoc, CloseQuote, CloseTemplate, HeredocText, Identifier, Number, OpenHeredoc,
@@ -212,7 +214,7 @@ fn is_apart(before: Option<Piece<'_>>, subject: Piece<'_>, after: Piece<'_>) -> 
         (Some(Identifier), _) if subject.text == "in" && before == Some(Identifier) => true,
         (Some(Identifier | Number), Some(Sign("["))) => false,
         (_, Some(Sign("["))) if depth(&subject) < 0 => false,
-        // Of a number it is a part; between two it is an operator.
+        // A unary minus is attached to its operand; a binary minus is not.
         (Some(Sign("-")), _) => {
             matches!(before, Some(Identifier | Number | CloseQuote | Sign(")" | "]" | "}")))
         }

@@ -1,20 +1,20 @@
-//! ◆ Blocks within blocks on one line, which Nomad's configurations may have and HCL 2 forbids:
-//! `plugin "raw_exec" { config { enabled = true } }`.
+//! Support for nested blocks on one line, which HCL 1 allows and HCL 2 forbids: `plugin "raw_exec"
+//! { config { enabled = true } }`. Pure: no I/O, clock or randomness.
 
-/// What a place in the text is part of.
+/// Lexical context of a byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Within<'a> {
     Code,
     Quotes,
-    /// To the end of the line.
+    /// Ends at the newline.
     Comment,
-    /// To `*/`.
+    /// Ends at `*/`.
     LongComment,
-    /// To a line with this word alone.
+    /// Ends at a line that holds only this marker.
     Heredoc(&'a str),
 }
 
-/// The same text with line breaks for the spaces inside braces. Every byte stays where it is, so places hold.
+/// Replaces the space just inside each brace with a newline. Byte offsets are preserved.
 pub fn spread(text: &str) -> String {
     let mut spread = text.to_owned().into_bytes();
     let mut within = Within::Code;
@@ -46,11 +46,11 @@ pub fn spread(text: &str) -> String {
         };
         (within, at) = (next, at + length);
     }
-    // Only spaces were replaced, by line breaks.
+    // Only ASCII spaces were replaced, so the text is still UTF-8.
     String::from_utf8(spread).unwrap_or_else(|_| text.to_owned())
 }
 
-/// What begins at this place of the code, and how long its sign is.
+/// Returns the context that starts at `at`, and the length of its opening delimiter.
 fn code(text: &str, at: usize) -> (Within<'_>, usize) {
     let rest = &text.as_bytes()[at..];
     match rest {

@@ -1,4 +1,5 @@
-//! ◇ What a job file may ask of the machine it is read on: files, randomness, the working directory.
+//! Host access for job file functions: files, randomness and the working directory. This is the
+//! only module of the crate that does I/O.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -8,52 +9,52 @@ use std::path::Path;
 use super::error::ParseError;
 use super::source::Source;
 
-/// Largest file that a job file may include, and largest job file.
+/// Maximum size of a job file or of a file that it includes, in bytes.
 const MAX_FILE: u64 = 4 << 20;
-/// Most files that `fileset` looks at.
+/// Maximum number of files that `fileset` scans.
 const MAX_FILES: usize = 20_000;
 
-/// Why a file could not be read.
+/// Failure to read a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadError {
-    /// There is none.
+    /// The file does not exist.
     Missing,
-    /// It is larger than anything a job needs.
+    /// The file exceeds the size limit.
     TooLarge,
-    /// Something else, in words.
+    /// Any other failure, with its message.
     Other(String),
 }
 
-/// What stands at a path.
+/// Type of the directory entry at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    /// Nothing.
+    /// The path does not exist.
     Missing,
     /// A regular file.
     File,
-    /// Something else, told by its mode.
+    /// Any other type, with its mode string.
     Other(String),
 }
 
-/// What functions may ask for. A test or a server brings its own.
+/// Host facilities available to job file functions.
 pub trait Host {
-    /// Whether functions may look at files and paths at all.
+    /// Returns whether file and path functions are enabled.
     fn allows_files(&self) -> bool;
-    /// The content of a file.
+    /// Reads a file.
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError>;
-    /// What stands at a path.
+    /// Returns the type of the entry at `path`.
     fn entry(&self, path: &str) -> Entry;
-    /// All regular files below a folder, relative to it. A folder that does not exist is empty.
+    /// Lists all regular files below `folder`, relative to it. A missing directory is empty.
     fn walk(&self, folder: &str) -> Result<Vec<String>, String>;
-    /// The folder that relative paths start from.
+    /// Returns the base directory of relative paths.
     fn working_directory(&self) -> Option<String>;
-    /// The user's home.
+    /// Returns the user's home directory.
     fn home(&self) -> Option<String>;
-    /// Sixteen random bytes.
+    /// Returns 16 random bytes.
     fn random(&self) -> [u8; 16];
 }
 
-/// The machine itself: for the command line.
+/// Host with access to the local file system, for the CLI.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LocalHost;
 
@@ -95,7 +96,7 @@ impl Host for LocalHost {
             for entry in entries.flatten() {
                 let Ok(name) = entry.file_name().into_string() else { continue };
                 let path = if below.is_empty() { name } else { format!("{below}/{name}") };
-                // Links are followed to files, not to folders: a circle of links must end.
+                // Follow symlinks to files but not to directories, which could form a cycle.
                 let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
                 if is_folder {
                     folders.push(path);
@@ -124,7 +125,7 @@ impl Host for LocalHost {
     }
 }
 
-/// A host without files: for text that came over the network.
+/// Host without file access, for job files received over the network.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoFiles;
 
@@ -158,7 +159,7 @@ impl Host for NoFiles {
     }
 }
 
-/// Two random identifiers folded over each other, so that their fixed bits do not show.
+/// XORs two v4 UUIDs at an offset, which masks their fixed version and variant bits.
 fn random() -> [u8; 16] {
     let mut bytes = *uuid::Uuid::new_v4().as_bytes();
     let mut other = *uuid::Uuid::new_v4().as_bytes();
@@ -169,13 +170,13 @@ fn random() -> [u8; 16] {
     bytes
 }
 
-/// Reads a job file or variable file for [`super::parse`].
+/// Reads a job file or variable file. The path `-` means standard input.
 pub fn read_source(path: &str) -> Result<Source, ParseError> {
     let read = if path == "-" { standard_input() } else { LocalHost.read(path) };
     let why = match read {
         Ok(bytes) => return Ok(Source::new(path, bytes)),
         Err(ReadError::Missing) => "no such file or directory".to_owned(),
-        Err(ReadError::TooLarge) => "it is larger than any job file may be".to_owned(),
+        Err(ReadError::TooLarge) => "the file exceeds the 4 MiB limit".to_owned(),
         Err(ReadError::Other(why)) => why,
     };
     Err(ParseError::nowhere("Failed to read file", format!("failed to read {path:?}: {why}")))
@@ -183,7 +184,7 @@ pub fn read_source(path: &str) -> Result<Source, ParseError> {
 
 fn standard_input() -> Result<Vec<u8>, ReadError> {
     let mut bytes = Vec::new();
-    // What is longer is refused when it is parsed.
+    // Read one byte past the limit, so that the parser rejects oversized input.
     let limit = u64::try_from(super::MAX_SOURCE).unwrap_or(u64::MAX).saturating_add(1);
     let read = io::stdin().take(limit).read_to_end(&mut bytes);
     read.map(|_| bytes).map_err(|error| ReadError::Other(error.to_string()))

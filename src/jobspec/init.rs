@@ -1,7 +1,7 @@
-//! ◆ The job that `job init` writes for a start, with and without explanations.
+//! Example jobs written by `job init`. Pure: no I/O, clock or randomness.
 
-/// An example that explains itself.
+/// Example job with explanatory comments.
 pub const EXAMPLE: &str = include_str!("init/example.nomad.hcl");
 
-/// The same job without the explanations.
+/// Example job without comments.
 pub const SHORT_EXAMPLE: &str = include_str!("init/short.nomad.hcl");

@@ -1,23 +1,25 @@
-//! ◆ HCL text to the JSON of the API's job, with <file:line:column> in every error.
-//!
-//! A job file goes through five stations:
+//! Parses HCL job files into the API's job JSON, with a source location in every error.
 //!
 //! ```text
-//! text ──syntax──▶ tree ──variable, local──▶ scope ──eval──▶ values
-//!                    └──────────────decode, by the tables of schema──▶ JSON ──normalize──▶ job
+//! text ──syntax──▶ tree ──variable, locals──▶ scope ──eval──▶ values
+//!                    └──────────────decode, using schema──▶ JSON ──normalize──▶ job
 //! ```
 //!
-//! - `source` and `error`: places in texts, and complaints that show them.
-//! - `syntax`: HCL's native syntax. `json`: the same thing written in JSON.
-//! - `value`: numbers of 512 bits, strings, lists, maps, and conversions between them.
-//! - `eval`: expressions. A name that nobody declared stays as text (`${node.class}`) for the client to fill in.
-//! - `function`: what expressions may call. Files and randomness come in through [`Host`].
-//! - `schema`: every block and attribute of a job, as tables. `decode` reads bodies by them; `api_json` reads API JSON by the same.
+//! - `source` and `error`: source locations and diagnostics.
+//! - `syntax`: HCL's native syntax. `json`: HCL's JSON syntax.
+//! - `value`: 512-bit numbers, strings, collections, and type conversions.
+//! - `eval`: expressions. An undeclared name such as `${node.class}` stays as text for the client
+//!   to interpolate.
+//! - `function`: built-in functions. Files and randomness come from a [`Host`].
+//! - `schema`: every block and attribute of a job, used by both `decode` and `api_json`.
 //!
-//! The room does not judge a job: whether a priority is allowed or a driver exists is for `api` and the server. It never
-//! panics, and it bounds what a hostile file can cost: nesting, length, steps of evaluation, size of values, number of blocks.
+//! This crate does not validate jobs: admission decides whether a priority is allowed or a driver
+//! exists. It never panics, and it limits nesting depth, input length, evaluation steps, value size
+//! and the number of blocks.
 //!
-//! The command line calls [`parse`] with [`LocalHost`]; the HTTP server calls it with [`NoFiles`].
+//! The CLI calls [`parse`] with [`LocalHost`]; the HTTP server calls it with [`NoFiles`].
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod api_json;
 mod decode;
@@ -53,19 +55,19 @@ use syntax::{Block, Body, Input};
 use value::Value;
 use variable::Variables;
 
-/// Largest job file or variable file.
+/// Maximum size of a job file or variable file, in bytes.
 pub const MAX_SOURCE: usize = 4 << 20;
 
-/// What comes from outside the job file.
+/// Variable values from outside the job file.
 #[derive(Debug, Clone)]
 pub struct Inputs {
-    /// Variable files, in the order given.
+    /// Variable files, in command-line order.
     pub var_files: Vec<Source>,
-    /// `name=value`, in the order given.
+    /// `name=value` assignments, in command-line order.
     pub vars: Vec<String>,
-    /// The environment; of it, `NOMAD_VAR_*` and `STEAD_VAR_*` count.
+    /// Environment variables. Only `NOMAD_VAR_*` and `STEAD_VAR_*` are used.
     pub environment: Vec<(String, String)>,
-    /// Whether values for undeclared variables are errors.
+    /// Whether a value for an undeclared variable is an error.
     pub strict: bool,
 }
 
@@ -75,8 +77,8 @@ impl Default for Inputs {
     }
 }
 
-/// The job in an HCL file, or in an HCL file written as JSON (its first character is `{`), as API JSON with every field
-/// present.
+/// Parses a job file into API JSON with every field present. A file that starts with `{` is read as
+/// HCL's JSON syntax.
 pub fn parse(
     source: &Source,
     inputs: &Inputs,
@@ -92,8 +94,8 @@ pub fn parse(
     }
 }
 
-/// The job in a file of API JSON (`-json`), bare or behind `"Job"`, with every field present. Variables have no meaning
-/// there.
+/// Parses a job in API JSON (`-json`), bare or wrapped in `"Job"`, and fills in missing fields.
+/// Passing variables is an error.
 pub fn parse_api_json(source: &Source, inputs: &Inputs) -> Result<serde_json::Value, ParseError> {
     if !inputs.vars.is_empty() || !inputs.var_files.is_empty() {
         let detail = "cannot use variables with JSON files";
@@ -102,8 +104,8 @@ pub fn parse_api_json(source: &Source, inputs: &Inputs) -> Result<serde_json::Va
     api_json::parse(source).map(serde_json::Value::Object)
 }
 
-/// What an HCL file says that is no job (a namespace, a node pool): attributes by name, and for each kind of block a list,
-/// below its labels.
+/// Parses an HCL file without a schema, such as a namespace or node pool specification. Attributes
+/// become keys, and each block type becomes a list nested under its labels.
 pub fn parse_plain(source: &Source, host: &dyn Host) -> Result<serde_json::Value, ParseError> {
     let mut texts = Texts::default();
     let mut evaluator = Evaluator::new(host, Complaints::default());
@@ -116,15 +118,15 @@ pub fn parse_plain(source: &Source, host: &dyn Host) -> Result<serde_json::Value
     }
 }
 
-/// An HCL file as people like to read it. Only spaces change; an error when it is no HCL.
+/// Formats an HCL file canonically, changing only whitespace. Fails on a syntax error.
 pub fn formatted(source: &Source) -> Result<String, ParseError> {
     let (mut texts, mut complaints) = (Texts::default(), Complaints::default());
     let is_read = read(source, Content::File, &mut texts, &mut complaints).is_some();
     let all = String::from_utf8_lossy(&source.bytes);
-    // A mark of the byte order says nothing in UTF-8.
+    // Drop the byte order mark, which has no meaning in UTF-8.
     let text = all.trim_start_matches('\u{feff}');
     if is_read && text.trim_start().starts_with('{') {
-        // JSON has tools of its own.
+        // JSON is returned unchanged.
         return Ok(all.into_owned());
     }
     let input = Input { text, file: texts.add(&source.name, text), base: 0 };
@@ -134,13 +136,13 @@ pub fn formatted(source: &Source) -> Result<String, ParseError> {
     }
 }
 
-/// What an access policy says, as [`parse_plain`] does. Nomad: blocks within blocks may stand on one line.
+/// Parses an ACL policy like [`parse_plain`]. As in Nomad, nested blocks may be on one line.
 pub fn parse_policy(text: &str) -> Result<serde_json::Value, ParseError> {
     let source = Source { name: "rules".to_owned(), bytes: spread(text).into_bytes() };
     parse_plain(&source, &NoFiles)
 }
 
-/// A text as a tree. `None` if something was complained about that leaves no tree.
+/// Parses a source in either syntax. Returns `None` after reporting an error that leaves no tree.
 fn read(
     source: &Source,
     content: Content,
@@ -167,7 +169,7 @@ fn read(
         }
     };
     let file = texts.add(&source.name, text);
-    // Nomad: only spaces may stand before the brace.
+    // As in Nomad, only spaces may precede the opening brace of a JSON file.
     if !text.trim_start_matches(' ').starts_with('{') {
         return syntax::file(Input { text, file, base: 0 }, complaints);
     }
@@ -213,7 +215,7 @@ fn file(
     Some(job)
 }
 
-/// Only four sorts of blocks may stand at the top of a file, and no attributes.
+/// Checks that the top level holds only `job`, `variable`, `variables` and `locals` blocks.
 fn check_top_level(body: &Body, complaints: &mut Complaints) {
     const KNOWN: [(&str, usize); 4] =
         [("job", 1), ("variable", 1), ("variables", 0), ("locals", 0)];

@@ -1,4 +1,5 @@
-//! ◆ `locals`: named values that may use variables and each other, in any order but not in a circle.
+//! Evaluates `locals` blocks in dependency order. Locals may refer to variables and to each other,
+//! but not cyclically. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -11,18 +12,18 @@ use super::variable::refuse_blocks;
 
 type Values = BTreeMap<Rc<str>, Value>;
 
-/// A declared local and what it needs.
+/// A declared local and its dependencies.
 struct Local<'f> {
     attribute: &'f Attribute,
-    /// Declared locals that it names and that have no value yet.
+    /// Referenced locals that are declared but not evaluated yet.
     waits_for: BTreeSet<&'f str>,
-    /// All locals that it names, declared or not.
+    /// All referenced locals, declared or not.
     uses: BTreeSet<&'f str>,
-    /// It uses `local` as a whole, so it needs all there are.
+    /// Whether the expression refers to `local` as a whole, and so sees every evaluated local.
     uses_all: bool,
 }
 
-/// The object behind `local`, complete only if nothing was complained about.
+/// Returns the entries of the `local` object. Incomplete if a diagnostic was reported.
 pub(crate) fn locals(file: &Body, evaluator: &mut Evaluator<'_>, scope: &Scope<'_>) -> Values {
     let mut locals = declared(file, evaluator);
     let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -42,7 +43,7 @@ pub(crate) fn locals(file: &Body, evaluator: &mut Evaluator<'_>, scope: &Scope<'
     let mut values = Values::new();
     while let Some(local) = ready.pop_front().and_then(|name| locals.remove(name)) {
         let name = &local.attribute.name.text;
-        // What uses a failed one stays away: it would only repeat the error.
+        // Skip the dependents of a failed local, which would only repeat the error.
         let Ok(value) = evaluate(&local, &values, evaluator, scope) else {
             forget(name, &users, &mut locals);
             continue;
@@ -61,7 +62,7 @@ pub(crate) fn locals(file: &Body, evaluator: &mut Evaluator<'_>, scope: &Scope<'
     values
 }
 
-/// Takes away everything that needs a local which has no value.
+/// Removes all direct and indirect dependents of a failed local.
 fn forget<'f>(
     failed: &str,
     users: &BTreeMap<&'f str, Vec<&'f str>>,
@@ -133,7 +134,7 @@ fn local(attribute: &Attribute) -> Local<'_> {
     Local { attribute, waits_for: BTreeSet::new(), uses, uses_all }
 }
 
-/// One complaint at each place where a local that waits names another one that waits.
+/// Reports the references between the locals that are left in, or depend on, a cycle.
 fn complain_about_circle(waiting: &BTreeMap<&str, Local<'_>>, evaluator: &mut Evaluator<'_>) {
     const SHOWN: usize = 5;
     let names: Vec<&str> = waiting.keys().copied().take(SHOWN).collect();
@@ -144,8 +145,8 @@ fn complain_about_circle(waiting: &BTreeMap<&str, Local<'_>>, evaluator: &mut Ev
             (reference.root.text.as_ref() == "local" && waits).then_some(name.span)
         });
         let detail = format!(
-            "A local value cannot be computed from itself, not even through others. In the circle or behind it: \
-             {}.",
+            "A local value cannot depend on itself, directly or indirectly. These locals are \
+             part of the cycle or depend on it: {}.",
             names.join(", ")
         );
         let place = place.unwrap_or(local.attribute.value.span);

@@ -1,11 +1,11 @@
-//! ◆ What the parser does to a job after reading it: tasks without a group, inheritance, ports, defaults that the
-//! command line already fills in.
+//! Normalizes a decoded job as Nomad's parser does: wraps ungrouped tasks, applies inheritance,
+//! sorts ports and fills in defaults. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 
 use super::schema::Object;
 
-/// The job as it leaves the parser. `label` is the ID and name unless the job sets them.
+/// Normalizes `job` in place. `label` is the default ID and name.
 pub(crate) fn job(job: &mut Object, label: &str) {
     for field in ["ID", "Name"] {
         if is_null(job, field) {
@@ -26,7 +26,7 @@ pub(crate) fn job(job: &mut Object, label: &str) {
     }
 }
 
-/// Tasks directly under the job come first, each in a group of its own.
+/// Wraps each task declared directly in the job in its own group, ahead of the declared groups.
 fn own_groups(job: &mut Object) {
     let Some(Value::Array(tasks)) = job.shift_remove("@Tasks") else { return };
     let mut groups: Vec<Value> = tasks
@@ -65,8 +65,8 @@ fn normalize_group(group: &mut Object, job_vault: &Value, job_secrets: &Value) {
                 task.insert("Vault".to_owned(), inherited.clone());
             }
         }
-        // Nomad doubles a task's own secrets when its group has some, and then refuses the job; the group's are
-        // added here.
+        // Append the inherited secrets. Nomad instead duplicates the task's own secrets when its
+        // group has any, and then rejects the job.
         for inherited in [&secrets, job_secrets] {
             if let Value::Array(more) = inherited {
                 match task.get_mut("Secrets") {
@@ -81,8 +81,8 @@ fn normalize_group(group: &mut Object, job_vault: &Value, job_secrets: &Value) {
     }
 }
 
-/// Ports with a number are reserved, the others are found when the job is placed. Nomad: what was written as reserved is
-/// lost when there are ports.
+/// Splits ports into reserved (static) and dynamic. As in Nomad, `port` blocks replace any
+/// `reserved_ports` blocks.
 fn ports(parent: &mut Object) {
     for network in children(parent, "Networks") {
         let Some(Value::Array(all)) = network.get_mut("DynamicPorts").map(Value::take) else {
@@ -120,7 +120,8 @@ fn default_template(template: &mut Object) {
     }
 }
 
-/// The identity without a name stands apart, because agents before 1.7 know only that one.
+/// Moves the default identity to the `Identity` field, the only one that Nomad agents before 1.7
+/// read.
 fn default_identity(task: &mut Object) {
     let Some(Value::Array(identities)) = task.get_mut("Identities") else { return };
     let unnamed = |identity: &Value| {

@@ -1,60 +1,59 @@
-//! ◆ Texts, places in them, and places told to people.
+//! Source files, byte spans, and their resolution to lines and columns.
+//! Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
 use unicode_segmentation::UnicodeSegmentation as _;
 
-/// A text to read: a job file, a variable file.
+/// A job file or variable file.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// What errors call it: usually the path as it was typed.
+    /// Name used in errors, usually the path as typed.
     pub name: String,
-    /// Its bytes as they were read.
+    /// Raw content.
     pub bytes: Vec<u8>,
 }
 
 impl Source {
-    /// A source with the given name and content.
+    /// Creates a source with the given name and content.
     pub fn new(name: impl Into<String>, bytes: impl Into<Vec<u8>>) -> Self {
         Self { name: name.into(), bytes: bytes.into() }
     }
 }
 
-/// Which text a [`Span`] lies in: an index into [`Texts`].
+/// Index of a file in the `SourceMap`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileId(u32);
 
-/// A stretch of one text, in bytes.
+/// Byte range in one source file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span {
-    /// The text it lies in.
     pub file: FileId,
-    /// First byte.
     pub start: u32,
-    /// One past the last byte.
+    /// Exclusive.
     pub end: u32,
 }
 
 impl Span {
-    /// From the start of this to the end of `other`.
+    /// Returns the span from the start of `self` to the end of `other`.
     #[must_use]
     pub(crate) fn to(self, other: Self) -> Self {
         Self { end: other.end.max(self.start), ..self }
     }
 
-    /// The empty span at the start of this one.
+    /// Returns the empty span at the start of `self`.
     #[must_use]
     pub(crate) fn at_start(self) -> Self {
         Self { end: self.start, ..self }
     }
 }
 
-/// A line and a column, both from one. Columns count what people see as one character.
+/// Line and column in a source file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
-    /// Line, from one.
+    /// Line, starting at 1.
     pub line: usize,
-    /// Column, from one.
+    /// Column in grapheme clusters, starting at 1.
     pub column: usize,
 }
 
@@ -64,12 +63,12 @@ struct Text {
     text: String,
 }
 
-/// All texts of one run, so that a span can be told as file, line and column.
+/// All source files of one parse, for resolving spans.
 #[derive(Debug, Default)]
 pub(crate) struct Texts(Vec<Rc<Text>>);
 
 impl Texts {
-    /// Keeps a text and gives the id that its spans carry.
+    /// Stores a file and returns the ID for its spans.
     pub(crate) fn add(&mut self, name: &str, text: &str) -> FileId {
         let id = FileId(u32::try_from(self.0.len()).unwrap_or(u32::MAX));
         self.0.push(Rc::new(Text { name: name.to_owned(), text: text.to_owned() }));
@@ -80,7 +79,7 @@ impl Texts {
         self.0.get(usize::try_from(file.0).ok()?).map(Rc::as_ref)
     }
 
-    /// Where a span lies, in people's terms.
+    /// Resolves a span to its file, line and column.
     pub(crate) fn locate(&self, span: Span) -> Place {
         let Some(file) = self.get(span.file) else {
             return Place::unknown();
@@ -92,16 +91,16 @@ impl Texts {
     }
 }
 
-/// A span in people's terms, with the line it starts on.
+/// Resolved span, with its source line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// Base name of the file.
     pub file: String,
-    /// First character.
+    /// Position of the first character.
     pub start: Position,
-    /// One past the last character.
+    /// Position just past the last character.
     pub end: Position,
-    /// The whole line that the place starts on.
+    /// Full text of the line on which the span starts.
     pub line: String,
 }
 
@@ -113,7 +112,8 @@ impl Place {
 }
 
 impl std::fmt::Display for Place {
-    /// Nomad: `file:line,column-column`, or `file:line,column-line,column` over several lines.
+    /// Uses Nomad's format: `file:line,column-column`, or `file:line,column-line,column` across
+    /// lines.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{},{}-", self.file, self.start.line, self.start.column)?;
         if self.end.line != self.start.line {

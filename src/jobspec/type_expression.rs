@@ -1,4 +1,5 @@
-//! ◆ Types as they are written: `list(string)`, `object({ a = number })`.
+//! Parses type expressions such as `list(string)` and `object({ a = number })`.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,8 +10,8 @@ use super::value::{Type, Value};
 
 const SUMMARY: &str = "Invalid type specification";
 
-/// The type that an expression spells. `any` is a type only where the caller says so (Nomad: not for variables).
-/// `None` if something was complained about.
+/// Returns the type that `expression` denotes, or `None` after reporting an error. The `any`
+/// keyword is accepted only if `any` is true; as in Nomad, variables cannot use it.
 pub(crate) fn read_type(
     expression: &Expression,
     any: bool,
@@ -50,7 +51,7 @@ pub(crate) fn read_type(
         Node::Call { name, arguments, .. } => {
             constructed(expression, &name.text, arguments, any, complaints)
         }
-        // A quoted type of a JSON file.
+        // String literals include the quoted types of JSON files.
         Node::Literal(Value::String(_) | _)
         | Node::Template(_)
         | Node::Wrapped(_)
@@ -138,7 +139,7 @@ fn shape(
             let detail = "Object constructor map keys must be attribute names.";
             return refuse(kind, detail, complaints);
         };
-        // Nomad: points at the name of the attribute's type alone.
+        // As in Nomad, the error points at the function name only.
         if let Node::Call { name, .. } = &kind.node
             && name.text.as_ref() == "optional"
         {

@@ -1,6 +1,8 @@
-//! ◆ `variable` blocks, `variables` blocks, and the values that files, the environment and the command line give them.
+//! Input variables: `variable` and `variables` blocks, and their values.
 //!
-//! default < environment < variable files, in order < command line. The last one counts.
+//! Precedence, lowest first: default, environment, variable files in order, command line.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,11 +24,11 @@ struct Variable {
     value: Option<Assignment>,
     validations: Vec<Validation>,
     declared: Span,
-    /// Whether it was given a value that it cannot have, which was complained about.
+    /// Whether an invalid value was assigned and already reported.
     is_spoilt: bool,
 }
 
-/// The value that a variable has, and where it came from.
+/// A variable's value and its origin.
 #[derive(Debug)]
 struct Assignment {
     value: Value,
@@ -51,12 +53,11 @@ pub(crate) struct Variables<'e, 'h> {
 }
 
 impl<'e, 'h> Variables<'e, 'h> {
-    /// None yet.
     pub(crate) fn new(evaluator: &'e mut Evaluator<'h>, texts: &'e mut Texts) -> Self {
         Self { declared: BTreeMap::new(), evaluator, texts }
     }
 
-    /// Takes in the declarations of a job file.
+    /// Declares the variables of a job file.
     pub(crate) fn declare(&mut self, file: &Body) {
         for block in &file.blocks {
             match block.kind.text.as_ref() {
@@ -100,7 +101,7 @@ impl<'e, 'h> Variables<'e, 'h> {
         self.declared.insert(Rc::clone(&attribute.name.text), variable);
     }
 
-    /// A value that uses neither names nor functions.
+    /// Evaluates an expression in which variables and function calls are errors.
     fn constant(&mut self, expression: &Expression) -> Result<Value, Failed> {
         self.evaluator.evaluate_with(Names::Closed, expression, &Scope::default())
     }
@@ -171,7 +172,7 @@ impl<'e, 'h> Variables<'e, 'h> {
         self.declared.insert(Rc::clone(&name.text), variable);
     }
 
-    /// A variable whose declaration is wrong still counts as declared and set.
+    /// Registers an invalid declaration as declared and set, to avoid follow-up errors.
     fn keep_unknown(&mut self, name: &Name, mut variable: Variable) {
         variable.value = Some(Assignment { value: Value::NULL, from: "default", place: None });
         variable.kind = Some(Type::Any);
@@ -224,7 +225,7 @@ impl<'e, 'h> Variables<'e, 'h> {
         validation
     }
 
-    /// A condition may only use the variable that it belongs to, and must.
+    /// Checks that a condition refers to its own variable and to no other.
     fn check_references(&mut self, variable: &str, condition: &Expression) {
         let mut own = 0;
         for reference in references(condition) {
@@ -252,7 +253,7 @@ impl<'e, 'h> Variables<'e, 'h> {
         }
     }
 
-    /// Takes in the values from outside.
+    /// Assigns values from the environment, variable files and the command line.
     pub(crate) fn collect(&mut self, inputs: &Inputs) {
         self.collect_environment(&inputs.environment);
         for file in &inputs.var_files {
@@ -270,7 +271,7 @@ impl<'e, 'h> Variables<'e, 'h> {
     }
 
     fn collect_environment(&mut self, environment: &[(String, String)]) {
-        // Where both are set, ours counts.
+        // `STEAD_VAR_` takes precedence.
         for prefix in ["NOMAD_VAR_", "STEAD_VAR_"] {
             for (key, text) in environment {
                 let Some(name) = key.strip_prefix(prefix) else { continue };
@@ -285,7 +286,7 @@ impl<'e, 'h> Variables<'e, 'h> {
     fn collect_arguments(&mut self, arguments: &[String], strict: bool) {
         let mut last: BTreeMap<&str, &str> = BTreeMap::new();
         for argument in arguments {
-            // Nomad: an argument without an equals sign is ignored.
+            // As in Nomad, an argument without an equals sign is ignored.
             if let Some((name, text)) = argument.split_once('=') {
                 last.insert(name, text);
             }
@@ -308,8 +309,8 @@ impl<'e, 'h> Variables<'e, 'h> {
         }
     }
 
-    /// A text from the environment or the command line: as it is for strings, numbers and untyped variables, an
-    /// expression for everything else.
+    /// Converts a value from the environment or the command line. It is taken literally for string,
+    /// number and untyped variables, and parsed as an expression for all others.
     fn text_value(
         &mut self,
         name: &str,
@@ -401,7 +402,8 @@ impl<'e, 'h> Variables<'e, 'h> {
         }
     }
 
-    /// The object behind `var`, complete only if nothing was complained about.
+    /// Validates the variables and returns the entries of the `var` object. Incomplete if a
+    /// diagnostic was reported.
     pub(crate) fn finish(mut self) -> BTreeMap<Rc<str>, Value> {
         let mut values = BTreeMap::new();
         for (name, variable) in std::mem::take(&mut self.declared) {
@@ -461,7 +463,7 @@ impl<'e, 'h> Variables<'e, 'h> {
     }
 }
 
-/// Complains about blocks where only attributes may stand.
+/// Reports each block in a body that allows only attributes.
 pub(crate) fn refuse_blocks(evaluator: &mut Evaluator<'_>, body: &Body) {
     for block in &body.blocks {
         let summary = format!("Unexpected \"{}\" block", block.kind.text);
@@ -469,7 +471,7 @@ pub(crate) fn refuse_blocks(evaluator: &mut Evaluator<'_>, body: &Body) {
     }
 }
 
-/// Why a validation's message would not read well.
+/// Returns the problem with a validation's `error_message`, if any.
 fn bad_message(message: &str) -> Option<&'static str> {
     if message.is_empty() {
         return Some("An empty string is not a valid nor useful error message.");

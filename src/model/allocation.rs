@@ -1,4 +1,4 @@
-//! ◆ An allocation: a group of a job, placed on a node.
+//! Allocations and the task states that nodes report for them. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,107 +15,108 @@ use super::service::{Registration, ServiceRegistration};
 use super::time::{self, Nanos, Timestamp};
 use super::{Index, go_json};
 
-/// A group of a job, placed on a node.
+/// An instance of a task group, placed on a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Allocation {
-    /// A UUID.
+    /// UUID.
     #[serde(rename = "ID")]
     pub id: AllocId,
-    /// The job's namespace.
+    /// Namespace of the job.
     pub namespace: String,
-    /// The evaluation that placed it.
+    /// The evaluation that placed the allocation.
     #[serde(rename = "EvalID")]
     pub eval_id: EvalId,
     /// `job.group[index]`.
     pub name: String,
-    /// Its node.
+    /// ID of the assigned node.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// Its node's name.
+    /// Name of the assigned node.
     pub node_name: String,
-    /// Its job.
+    /// ID of the job.
     #[serde(rename = "JobID")]
     pub job_id: String,
-    /// The job as it was when this was placed. In memory always there; in the log and on disk left out, and
-    /// linked again by `job_version` ([`Allocation::detached`]).
+    /// The job version that the allocation runs. Always set in memory. Omitted in the log and on
+    /// disk, and re-linked through `job_version` (see [`Allocation::detached`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<Arc<Job>>,
-    /// Set only while `job` is left out.
+    /// Set only while `job` is omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_version: Option<u64>,
-    /// Set only while `job` is left out: which job of that ID, should it have been purged and made anew.
+    /// Set only while `job` is omitted. Distinguishes a job that was purged and registered again
+    /// under the same ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_create_index: Option<Index>,
-    /// Its group.
+    /// Name of the task group.
     pub task_group: String,
-    /// What it was given.
+    /// Resources assigned by the scheduler.
     pub allocated_resources: AllocatedResources,
-    /// Why it is where it is.
+    /// Scheduler metrics that explain the placement.
     pub metrics: AllocMetric,
-    /// What the servers want of it.
+    /// Status requested by the servers.
     pub desired_status: DesiredStatus,
-    /// A sentence about that.
+    /// Human-readable reason for `desired_status`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub desired_description: String,
-    /// What is to be done with it at the next look.
+    /// Action requested of the next evaluation.
     #[serde(skip_serializing_if = "DesiredTransition::is_none")]
     pub desired_transition: DesiredTransition,
-    /// What its node says of it.
+    /// Status reported by the node.
     pub client_status: ClientStatus,
-    /// A sentence about that.
+    /// Human-readable reason for `client_status`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub client_description: String,
-    /// Its tasks.
+    /// Task states by task name.
     #[serde(with = "go_json")]
     pub task_states: BTreeMap<String, TaskState>,
-    /// When it became unknown and known again.
+    /// Transitions into and out of the `unknown` status.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "go_json::deserialize")]
     pub alloc_states: Vec<AllocStateChange>,
-    /// The one it replaces.
+    /// The allocation that this one replaces.
     #[serde(skip_serializing_if = "AllocId::is_empty")]
     pub previous_allocation: AllocId,
-    /// The one that replaces it.
+    /// The allocation that replaces this one.
     #[serde(skip_serializing_if = "AllocId::is_empty")]
     pub next_allocation: AllocId,
-    /// The deployment it belongs to.
+    /// The deployment that the allocation belongs to.
     #[serde(rename = "DeploymentID", skip_serializing_if = "DeploymentId::is_empty")]
     pub deployment_id: DeploymentId,
-    /// Its health in the deployment.
+    /// Health within the deployment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deployment_status: Option<AllocDeploymentStatus>,
-    /// Earlier replacements.
+    /// Reschedule history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reschedule_tracker: Option<RescheduleTracker>,
-    /// Its addresses.
+    /// Network addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_status: Option<AllocNetworkStatus>,
-    /// The services it offers at the moment.
+    /// Current service registrations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<Registration>,
-    /// The evaluation that will replace it later.
+    /// The evaluation that will reschedule the allocation after a delay.
     #[serde(rename = "FollowupEvalID", skip_serializing_if = "EvalId::is_empty")]
     pub followup_eval_id: EvalId,
-    /// What had to go for it.
+    /// Allocations that were preempted to place this one.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "go_json::deserialize")]
     pub preempted_allocations: Vec<AllocId>,
-    /// What it had to go for.
+    /// The allocation that preempted this one.
     #[serde(skip_serializing_if = "AllocId::is_empty")]
     pub preempted_by_allocation: AllocId,
-    /// When it was placed.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When its row last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
-    /// When a server (not its node) last changed it: what a node waits for.
+    /// Raft index of the last change made by a server rather than the node. Nodes watch this index.
     pub alloc_modify_index: Index,
-    /// When it was placed.
+    /// Creation time.
     pub create_time: Timestamp,
-    /// When it last changed.
+    /// Time of the last change.
     pub modify_time: Timestamp,
 }
 
 impl Allocation {
-    /// Nothing of it but what says which one it is, for a node to tell news with.
+    /// Returns a copy with only the identifying fields, as the base of a status update.
     #[must_use]
     pub fn bare(&self) -> Self {
         Self {
@@ -128,22 +129,22 @@ impl Allocation {
         }
     }
 
-    /// The job it belongs to.
+    /// Returns the key of the job.
     pub fn job_key(&self) -> JobKey {
         JobKey::new(self.namespace.as_str(), self.job_id.as_str())
     }
 
-    /// The version of the job it runs.
+    /// Returns the job version that the allocation runs.
     pub fn version(&self) -> u64 {
         self.job.as_ref().map(|job| job.version).or(self.job_version).unwrap_or_default()
     }
 
-    /// Its group as it was when it was placed.
+    /// Returns the task group from the allocation's own job version.
     pub fn group(&self) -> Option<&TaskGroup> {
         self.job.as_ref()?.group(&self.task_group)
     }
 
-    /// What the catalogue has of it.
+    /// Returns the allocation's entries in the service catalog.
     pub fn service_registrations(&self) -> impl Iterator<Item = ServiceRegistration> + '_ {
         let listed = self.services.iter().filter(|service| !service.withdrawn);
         listed.map(|service| ServiceRegistration {
@@ -163,22 +164,22 @@ impl Allocation {
         })
     }
 
-    /// The number in its name; `None` when the name has none.
+    /// Returns the index in the allocation's name, or `None` if the name has no index.
     pub fn index(&self) -> Option<u64> {
         let (_, rest) = self.name.rsplit_once('[')?;
         rest.strip_suffix(']')?.parse().ok()
     }
 
-    /// The form for the log and the disk: without the job, which is linked again by version.
+    /// Returns the stored form, in which the job is replaced by its version and create index.
     #[must_use]
     pub fn detached(&self) -> Self {
         let created = self.job.as_ref().map(|job| job.create_index).or(self.job_create_index);
         let version = self.version();
-        // The job is an `Arc`, so the clone that is thrown away with it costs nothing.
+        // The job is an `Arc`, so cloning and discarding it is cheap.
         Self { job: None, job_version: Some(version), job_create_index: created, ..self.clone() }
     }
 
-    /// The form in memory.
+    /// Returns the in-memory form, linked to `job`.
     #[must_use]
     pub fn attached(mut self, job: Arc<Job>) -> Self {
         self.job = Some(job);
@@ -187,13 +188,13 @@ impl Allocation {
         self
     }
 
-    /// The ports of its node that it has for itself.
+    /// Returns the host ports that the allocation holds exclusively.
     pub fn host_ports(&self) -> impl Iterator<Item = u16> {
         let ports = self.allocated_resources.shared.ports.iter();
         ports.filter(|port| !port.ignore_collision).map(|port| port.value)
     }
 
-    /// Whether the servers want it gone.
+    /// Whether the desired status is `stop` or `evict`.
     pub fn is_server_terminal(&self) -> bool {
         match self.desired_status {
             DesiredStatus::Stop | DesiredStatus::Evict => true,
@@ -201,52 +202,53 @@ impl Allocation {
         }
     }
 
-    /// Whether its node has ended it.
+    /// Whether the node has reported a terminal status.
     pub fn is_client_terminal(&self) -> bool {
         self.client_status.is_terminal()
     }
 
-    /// Whether it takes no room any more: it ended, or is wanted gone.
-    /// Nomad: room is freed only when the node has ended it ([`Allocation::is_client_terminal`]).
+    /// Whether the desired or the client status is terminal.
+    ///
+    /// As in Nomad, resources are freed only once [`Allocation::is_client_terminal`] is true.
     pub fn is_terminal(&self) -> bool {
         self.is_server_terminal() || self.is_client_terminal()
     }
 }
 
-/// What the servers want of an allocation.
+/// Allocation status requested by the servers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DesiredStatus {
-    /// It should run.
+    /// The allocation should run.
     #[default]
     Run,
-    /// It should stop.
+    /// The allocation should stop.
     Stop,
-    /// It had to go for another.
+    /// The allocation was preempted.
     Evict,
 }
 
-/// What a node says of an allocation.
+/// Allocation status reported by a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientStatus {
     /// Not started.
     #[default]
     Pending,
-    /// Runs.
+    /// At least one task is running.
     Running,
-    /// Ended well.
+    /// Finished successfully.
     Complete,
-    /// Ended badly.
+    /// Finished with a failure.
     Failed,
-    /// Its node went down.
+    /// The node went down.
     Lost,
-    /// Its node is not heard of.
+    /// The node is disconnected.
     Unknown,
 }
 
 impl ClientStatus {
-    /// As it is written.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "pending",
@@ -258,7 +260,7 @@ impl ClientStatus {
         }
     }
 
-    /// Whether it has ended.
+    /// Whether the status is final.
     pub fn is_terminal(self) -> bool {
         match self {
             Self::Complete | Self::Failed | Self::Lost => true,
@@ -267,80 +269,80 @@ impl ClientStatus {
     }
 }
 
-/// What is to be done with an allocation at the next look.
+/// Action that the next evaluation should take on an allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DesiredTransition {
-    /// Move it to another node.
+    /// Migrate to another node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migrate: Option<bool>,
-    /// Replace it.
+    /// Reschedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reschedule: Option<bool>,
-    /// Replace it even if its policy would not.
+    /// Reschedule even if the reschedule policy forbids it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force_reschedule: Option<bool>,
-    /// Stop it without its shutdown delay.
+    /// Stop without the shutdown delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_shutdown_delay: Option<bool>,
-    /// Stop it and place nothing instead.
+    /// Stop without placing a replacement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migrate_disable_placement: Option<bool>,
 }
 
 impl DesiredTransition {
-    /// Whether nothing is to be done.
+    /// Whether no action is requested.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether it should move.
+    /// Whether migration is requested.
     pub fn should_migrate(&self) -> bool {
         self.migrate == Some(true)
     }
 
-    /// Whether it should be replaced.
+    /// Whether rescheduling is requested.
     pub fn should_reschedule(&self) -> bool {
         self.reschedule == Some(true)
     }
 
-    /// Whether it should be replaced even if its policy would not.
+    /// Whether rescheduling is requested regardless of the policy.
     pub fn should_force_reschedule(&self) -> bool {
         self.force_reschedule == Some(true)
     }
 }
 
-/// A task as its node tells it.
+/// State of a task, as reported by its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskState {
-    /// Where it stands.
+    /// Lifecycle phase.
     pub state: TaskPhase,
-    /// Whether it ended badly.
+    /// Whether the task failed.
     pub failed: bool,
-    /// How often it was started again.
+    /// Number of restarts.
     pub restarts: u64,
-    /// When it was last started again.
+    /// Time of the last restart.
     #[serde(with = "time::rfc3339_or_null")]
     pub last_restart: Timestamp,
-    /// When it was last started.
+    /// Time of the last start.
     #[serde(with = "time::rfc3339_or_null")]
     pub started_at: Timestamp,
-    /// When it ended for good.
+    /// Time of the final exit.
     #[serde(with = "time::rfc3339_or_null")]
     pub finished_at: Timestamp,
     /// The last ten events.
     #[serde(with = "go_json")]
     pub events: Vec<TaskEvent>,
-    /// Enterprise.
+    /// Nomad Enterprise only.
     pub paused: String,
 }
 
 impl TaskState {
-    /// How many events are kept.
+    /// Maximum number of retained events.
     pub const KEPT_EVENTS: usize = 10;
 
-    /// Appends an event and forgets the oldest when there are too many.
+    /// Appends an event, dropping the oldest beyond [`Self::KEPT_EVENTS`].
     pub fn push(&mut self, event: TaskEvent) {
         self.events.push(event);
         if self.events.len() > Self::KEPT_EVENTS {
@@ -348,8 +350,9 @@ impl TaskState {
         }
     }
 
-    /// Whether it was told to end, and did not come to its own end: a drained batch job has not done its work. One that ends
-    /// because the tasks that it served are done has, and so has one whose time was up.
+    /// Whether the task was killed before it finished its work, such as a drained batch task. A
+    /// task that was stopped because the main or leader tasks exited, or because it reached its
+    /// maximum run duration, counts as finished.
     pub fn was_ended(&self) -> bool {
         let since = || self.events.iter().rev().take_while(|event| event.kind != "Started");
         let is_served =
@@ -357,113 +360,113 @@ impl TaskState {
         since().any(|event| event.kind == "Killing") && !since().any(|event| is_served(&event.kind))
     }
 
-    /// Whether it ended well.
+    /// Whether the task is dead and did not fail.
     pub fn is_successful(&self) -> bool {
         self.state == TaskPhase::Dead && !self.failed
     }
 }
 
-/// The type of the event that tells that a task has run for as long as it may.
+/// Event type for a task that reached `max_run_duration`.
 pub const EXPIRED: &str = "Max Run Duration";
 
-/// Where a task stands.
+/// Lifecycle phase of a task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TaskPhase {
-    /// Not started, or about to be started again.
+    /// Not started, or waiting to restart.
     #[default]
     Pending,
-    /// Runs.
+    /// The task is running.
     Running,
-    /// Ended for good.
+    /// Exited and will not restart.
     Dead,
 }
 
-/// Something that happened to a task.
+/// An entry in a task's event history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskEvent {
-    /// One of Nomad's types, as text: plugins and templates make their own.
+    /// One of Nomad's event types. A string, because plugins and templates define their own.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// When.
+    /// Time of the event.
     pub time: Timestamp,
-    /// A sentence for people.
+    /// Human-readable message.
     pub display_message: String,
-    /// The facts.
+    /// Structured details.
     #[serde(deserialize_with = "go_json::deserialize")]
     pub details: BTreeMap<String, String>,
-    /// Legacy form of the fact `message`.
+    /// Legacy copy of the `message` detail.
     pub message: String,
 }
 
-/// When an allocation became unknown and known again.
+/// A transition into or out of the `unknown` status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocStateChange {
-    /// Which field.
+    /// Name of the changed field.
     pub field: String,
-    /// Its value.
+    /// New value.
     pub value: String,
-    /// When.
+    /// Time of the change.
     #[serde(with = "time::rfc3339")]
     pub time: Timestamp,
 }
 
-/// An allocation's health in its deployment.
+/// Health of an allocation within its deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocDeploymentStatus {
-    /// Not known yet, healthy or not.
+    /// `None` until health is determined.
     pub healthy: Option<bool>,
-    /// When that was found.
+    /// Time at which health was determined.
     #[serde(with = "time::rfc3339")]
     pub timestamp: Timestamp,
-    /// Whether it is a canary.
+    /// Whether the allocation is a canary.
     pub canary: bool,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
-/// Earlier replacements of an allocation.
+/// Reschedule history of an allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RescheduleTracker {
-    /// The last five.
+    /// The last five reschedules.
     #[serde(with = "go_json")]
     pub events: Vec<RescheduleEvent>,
     /// `ok` or `no placement`.
     pub last_reschedule: String,
 }
 
-/// A replacement.
+/// One reschedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RescheduleEvent {
-    /// When.
+    /// Time of the reschedule.
     pub reschedule_time: Timestamp,
-    /// What was replaced.
+    /// The replaced allocation.
     #[serde(rename = "PrevAllocID")]
     pub prev_alloc_id: AllocId,
-    /// Where it was.
+    /// Node of the replaced allocation.
     #[serde(rename = "PrevNodeID")]
     pub prev_node_id: NodeId,
-    /// The wait that was applied.
+    /// The delay that was applied.
     pub delay: Nanos,
 }
 
-/// An allocation's addresses.
+/// Network addresses of an allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocNetworkStatus {
-    /// The interface inside.
+    /// Interface name inside the network namespace.
     pub interface_name: String,
-    /// Its IPv4 address.
+    /// IPv4 address.
     pub address: String,
-    /// Its IPv6 address.
+    /// IPv6 address.
     #[serde(rename = "AddressIPv6")]
     pub address_ipv6: String,
-    /// Its resolver.
+    /// Resolver configuration.
     #[serde(rename = "DNS")]
     pub dns: Option<DnsConfig>,
 }

@@ -1,4 +1,4 @@
-//! ◆ What a job asks of the nodes it runs on.
+//! Placement rules: constraints, affinities and spreads. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ pub struct Constraint {
     /// The attribute, usually interpolated: `${attr.kernel.name}`.
     #[serde(rename = "LTarget")]
     pub left: String,
-    /// The value it is compared with.
+    /// The value to compare with.
     #[serde(rename = "RTarget")]
     pub right: String,
     /// One of Nomad's operators.
@@ -19,42 +19,42 @@ pub struct Constraint {
     pub operator: String,
 }
 
-/// A wish, with a weight of −100 to 100.
+/// A placement preference.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Affinity {
     /// The attribute.
     #[serde(rename = "LTarget")]
     pub left: String,
-    /// The value it is compared with.
+    /// The value to compare with.
     #[serde(rename = "RTarget")]
     pub right: String,
     /// One of Nomad's operators.
     #[serde(rename = "Operand")]
     pub operator: String,
-    /// How much it counts; negative to keep away.
+    /// Weight from -100 to 100. A negative weight is an anti-affinity.
     pub weight: i8,
 }
 
-/// Spread allocations over the values of an attribute.
+/// Distributes allocations over the values of an attribute.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Spread {
     /// The attribute.
     pub attribute: String,
-    /// How much it counts, 1 to 100.
+    /// Weight from 1 to 100.
     pub weight: i8,
-    /// The share each value should have; none means evenly.
+    /// Target share of each value. Empty means an even spread.
     #[serde(rename = "SpreadTarget", with = "go_json")]
     pub targets: Vec<SpreadTarget>,
 }
 
-/// The share of allocations that one value should have.
+/// Target share of allocations for one attribute value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SpreadTarget {
     /// The attribute's value.
     pub value: String,
-    /// Its share, 0 to 100.
+    /// Share in percent, 0 to 100.
     pub percent: u8,
 }

@@ -1,4 +1,4 @@
-//! ◆ A list that is copied on write.
+//! A copy-on-write vector. Pure: no I/O, clock or randomness.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::go_json::Empty;
 
-/// A `Vec` whose clones share the items until one of them is borrowed mutably. For the large part of a row whose small parts change
-/// often: rows are never changed in place, and snapshots, events and allocations keep the old ones.
+/// A `Vec` whose clones share their items until one is borrowed mutably.
+///
+/// Used for the large part of a row whose small parts change often. Rows are never modified in
+/// place, and snapshots, events and allocations retain old versions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SharedVec<T>(Arc<Vec<T>>);

@@ -1,6 +1,7 @@
-//! ◆ Cores in the kernel's way of writing them (cpuset(7), "List format"): `0-2,5`.
+//! The kernel's CPU list format, such as `0-2,5` (cpuset(7), "List format").
+//! Pure: no I/O, clock or randomness.
 
-/// The cores of a list; what is no number is left out.
+/// Parses a CPU list, skipping malformed entries.
 pub fn read(list: &str) -> Vec<u16> {
     let range = |part: &str| -> Option<std::ops::RangeInclusive<u16>> {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -9,7 +10,7 @@ pub fn read(list: &str) -> Vec<u16> {
     list.trim().split(',').filter_map(range).flatten().collect()
 }
 
-/// The list of these cores.
+/// Formats cores as a CPU list.
 pub fn list(cores: &[u16]) -> String {
     let mut sorted = cores.to_vec();
     sorted.sort_unstable();

@@ -1,19 +1,22 @@
-//! ◆ Cron expressions: when a periodic job is launched.
+//! Cron expressions for periodic jobs.
 //!
 //! ```text
 //! [seconds] minutes hours day-of-month month day-of-week [years]
 //! @yearly   @annually   @monthly   @weekly   @daily   @hourly
 //! ```
 //!
-//! `*` or `?` is everything; `1-5`, `*/10`, `5/10`, `1,15` and names as `mon` or `january` are as everywhere. Of days there
-//! are also `L` (the month's last), `LW` (its last from Monday to Friday), `15W` (the nearest of those to the 15th),
-//! `5L` (the last Friday) and `1#2` (the second Monday). When both kinds of day are restricted, either will do.
+//! `*` and `?` match every value. `1-5`, `*/10`, `5/10`, `1,15` and names such as `mon` or
+//! `january` have their usual meaning. The day fields also accept `L` (last day of the month), `LW`
+//! (last weekday of the month), `15W` (weekday nearest to the 15th), `5L` (last Friday) and `1#2`
+//! (second Monday). If both day fields are restricted, a date matches when either does.
 //!
-//! A time comes when the clocks of the time zone show it: one that they jump over does not come, one that they show twice
-//! comes twice.
+//! Expressions match local wall-clock time: a time skipped by a DST change does not fire, and a
+//! repeated time fires twice.
 //!
-//! Nomad: it never launches for a range that runs backwards (here an error), leaves Sunday out of `1-7`, and takes `01`
-//! as a day of the week for Sunday. What people mean by those is done here.
+//! Differences from Nomad: a reversed range is an error (Nomad accepts it and never launches),
+//! `1-7` includes Sunday, and day-of-week `01` is Monday (Nomad reads it as Sunday).
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -23,27 +26,27 @@ use jiff::tz::TimeZone;
 use super::Timestamp;
 use super::policy::PeriodicConfig;
 
-/// Why text is no cron expression. The words are Nomad's where it refuses too.
+/// An invalid cron expression. The messages are Nomad's where Nomad also rejects the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CronError {
     /// There are fewer than five fields.
     #[error("missing field(s)")]
     MissingFields,
-    /// A field holds nothing.
+    /// A field is empty.
     #[error("{0} field: missing directive")]
     Empty(&'static str),
-    /// A part of a field cannot be read.
+    /// A list element cannot be parsed.
     #[error("syntax error in {0} field: '{1}'")]
     Syntax(&'static str, String),
-    /// A step of nothing, or beyond the field.
+    /// A step is zero or exceeds the field's maximum.
     #[error("invalid interval {0}")]
     Interval(String),
-    /// A range ends before it begins.
-    #[error("'{1}' in {0} field runs backwards: write it as two ranges")]
+    /// A range ends before it starts.
+    #[error("reversed range '{1}' in {0} field: split it into two ranges")]
     Backwards(&'static str, String),
 }
 
-/// What may stand in a field.
+/// Allowed values of a field.
 #[derive(Debug, Clone, Copy)]
 struct Field {
     name: &'static str,
@@ -79,7 +82,7 @@ const WEEKDAYS: &[&str] =
 
 type Values = BTreeSet<i16>;
 
-/// Days that only the calendar of a month can tell.
+/// Day specifiers that depend on the month's calendar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Special {
     /// `L`.
@@ -94,7 +97,7 @@ enum Special {
     Nth(Weekday, i8),
 }
 
-/// Days by one of the two fields.
+/// A parsed day-of-month or day-of-week field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Days {
     all: bool,
@@ -102,7 +105,7 @@ struct Days {
     special: Vec<Special>,
 }
 
-/// A cron expression.
+/// A parsed cron expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cron {
     seconds: Values,
@@ -115,7 +118,7 @@ pub struct Cron {
 }
 
 impl Cron {
-    /// Reads an expression.
+    /// Parses an expression.
     pub fn parse(text: &str) -> Result<Self, CronError> {
         let mut fields: Vec<&str> = text.split_whitespace().collect();
         let macros = match fields.first().copied() {
@@ -129,7 +132,7 @@ impl Cron {
         if !macros.is_empty() {
             fields = macros.split(' ').collect();
         }
-        // Nomad: what follows the seventh field is not looked at.
+        // Like Nomad, ignore anything after the seventh field.
         let [second, minute, hour, day, month, weekday, year] = match *fields.as_slice() {
             [minute, hour, day, month, weekday] => ["0", minute, hour, day, month, weekday, "*"],
             [minute, hour, day, month, weekday, year] => {
@@ -151,11 +154,12 @@ impl Cron {
         })
     }
 
-    /// The first time after `after` at which it fires; none when there is no more.
+    /// Returns the first matching time after `after`, or `None` if there is none.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let second = after.0.div_euclid(1_000_000_000) + 1;
         let mut from = jiff::Timestamp::from_second(second).ok()?;
-        // Between two changes of the clocks, local time runs as any other.
+        // The UTC offset is constant between two zone transitions, so search one such interval at a
+        // time.
         loop {
             let offset = zone.to_offset(from);
             let found = self.next_shown(offset.to_datetime(from))?;
@@ -245,7 +249,7 @@ impl Special {
     }
 }
 
-/// The day from Monday to Friday that is nearest to `date` within its month.
+/// Returns the weekday (Monday to Friday) nearest to `date` within its month.
 fn nearest_workday(date: Date) -> Option<Date> {
     let moved = match date.weekday() {
         Weekday::Saturday if date.day() == 1 => 2,
@@ -271,7 +275,7 @@ impl Field {
         Ok(if days.all { (self.min..=self.max).collect() } else { days.values })
     }
 
-    /// Reads a field; `special` knows the parts that are no numbers.
+    /// Parses a field. `special` parses the calendar-dependent specifiers.
     fn days(&self, text: &str, special: fn(&str) -> Option<Special>) -> Result<Days, CronError> {
         let mut days = Days { all: false, values: Values::new(), special: Vec::new() };
         let mut parts = text.split(',').filter(|part| !part.is_empty()).peekable();
@@ -286,7 +290,7 @@ impl Field {
                 days.special.push(special);
             } else {
                 let found = self.range(&lower);
-                // As it was written, not as it was read.
+                // Quote the element in its original case.
                 days.values.extend(match found {
                     Err(CronError::Syntax(..)) => return Err(self.syntax(part)),
                     found => found?,
@@ -296,7 +300,7 @@ impl Field {
         Ok(days)
     }
 
-    /// `5`, `1-5`, `*/10`, `5/10` or `1-5/2`.
+    /// Parses `5`, `1-5`, `*/10`, `5/10` or `1-5/2`.
     fn range(&self, part: &str) -> Result<Values, CronError> {
         let (range, step) = match part.split_once('/') {
             Some((range, step)) => (range, Some(step)),
@@ -328,7 +332,8 @@ impl Field {
         Ok(values.map(|value| if of_week { value % 7 } else { value }).collect())
     }
 
-    /// A number or a name. Sunday may be 7, and is when a range ends with it.
+    /// Parses a number or a name. Sunday may be written as 7, and its name means 7 at the end of a
+    /// range.
     fn value(&self, text: &str, part: &str) -> Result<i16, CronError> {
         let of_week = self.name == WEEKDAY.name;
         let called = |name: &&str| text == *name || Some(text) == name.get(..3);
@@ -371,13 +376,15 @@ fn week_day(part: &str) -> Option<Special> {
 }
 
 impl PeriodicConfig {
-    /// Its cron expressions. An empty one in the list is a wrong one; the older field is empty when it is not used.
+    /// Returns the cron expressions. An empty entry of `specs` is returned (and is invalid), while
+    /// an empty legacy `spec` is skipped.
     pub fn crons(&self) -> impl Iterator<Item = &str> {
         let one = Some(&self.spec).filter(|spec| !spec.is_empty());
         self.specs.iter().chain(one).map(String::as_str)
     }
 
-    /// The first launch after `after`; none when there is no more, or when it cannot be read.
+    /// Returns the first launch after `after`, or `None` if there is none or the configuration is
+    /// invalid.
     pub fn next_launch(&self, after: Timestamp) -> Option<Timestamp> {
         let zone = TimeZone::get(&self.time_zone).ok()?;
         let next = |spec| Cron::parse(spec).ok()?.next(after, &zone);
@@ -413,7 +420,7 @@ mod tests {
         }
         assert_eq!(next("0 0 * * 01", "UTC", saturday), "2026-01-19T00:00:00Z");
         let backwards = Cron::parse("0 22-2 * * *").unwrap_err().to_string();
-        assert_eq!(backwards, "'22-2' in hour field runs backwards: write it as two ranges");
+        assert_eq!(backwards, "reversed range '22-2' in hour field: split it into two ranges");
     }
 
     #[test]

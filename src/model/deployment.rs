@@ -1,4 +1,4 @@
-//! ◆ A deployment: a version of a job on its way out.
+//! Deployments and their per-group progress. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -8,122 +8,122 @@ use super::id::{AllocId, DeploymentId, JobKey};
 use super::time::{self, Nanos, Timestamp};
 use super::{Index, go_json};
 
-/// A version of a job on its way out.
+/// The rollout of one job version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Deployment {
-    /// A UUID.
+    /// UUID.
     #[serde(rename = "ID")]
     pub id: DeploymentId,
-    /// The job's namespace.
+    /// Namespace of the job.
     pub namespace: String,
-    /// The job.
+    /// ID of the job.
     #[serde(rename = "JobID")]
     pub job_id: String,
-    /// The version.
+    /// The job version being rolled out.
     pub job_version: u64,
-    /// When the job's row last changed at its start.
+    /// The job's modify index when the deployment started.
     pub job_modify_index: Index,
-    /// When the job's specification last changed at its start.
+    /// Modify index of the job's specification when the deployment started.
     pub job_spec_modify_index: Index,
-    /// When the job was made.
+    /// The job's create index.
     pub job_create_index: Index,
-    /// Enterprise.
+    /// Nomad Enterprise only.
     pub is_multiregion: bool,
-    /// By group.
+    /// Progress by group name.
     #[serde(with = "go_json")]
     pub task_groups: BTreeMap<String, DeploymentState>,
-    /// Where it stands.
+    /// Current status.
     pub status: DeploymentStatus,
-    /// A sentence about that.
+    /// Human-readable reason for `status`.
     pub status_description: String,
-    /// The priority of its evaluations.
+    /// Priority of the deployment's evaluations.
     pub eval_priority: i64,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
-    /// When it was made.
+    /// Creation time.
     pub create_time: Timestamp,
-    /// When it last changed.
+    /// Time of the last change.
     pub modify_time: Timestamp,
 }
 
 impl Deployment {
-    /// The job it belongs to.
+    /// Returns the key of the job.
     pub fn job_key(&self) -> JobKey {
         JobKey::new(self.namespace.as_str(), self.job_id.as_str())
     }
 
-    /// Whether it still goes on.
+    /// Whether the deployment has not reached a terminal status.
     pub fn is_active(&self) -> bool {
         self.status.is_active()
     }
 
-    /// Whether canaries wait for a promotion.
+    /// Whether canaries are waiting for promotion.
     pub fn requires_promotion(&self) -> bool {
         self.is_active() && self.task_groups.values().any(|g| g.desired_canaries > 0 && !g.promoted)
     }
 }
 
-/// A group in a deployment.
+/// Progress of one group in a deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "Nomad's fields")]
 pub struct DeploymentState {
-    /// Whether failure goes back to the last stable version.
+    /// Whether a failure reverts to the last stable version.
     pub auto_revert: bool,
-    /// Whether healthy canaries are promoted by themselves.
+    /// Whether healthy canaries are promoted automatically.
     pub auto_promote: bool,
-    /// When lack of progress fails it.
+    /// Time without progress after which the deployment fails.
     pub progress_deadline: Nanos,
-    /// The next such time.
+    /// The current progress deadline.
     #[serde(with = "time::rfc3339")]
     pub require_progress_by: Timestamp,
-    /// Whether its canaries were promoted.
+    /// Whether the canaries were promoted.
     pub promoted: bool,
-    /// Its canaries.
+    /// IDs of the placed canaries.
     #[serde(with = "go_json")]
     pub placed_canaries: Vec<AllocId>,
-    /// How many canaries there should be.
+    /// Desired number of canaries.
     pub desired_canaries: i64,
-    /// How many allocations there should be in all.
+    /// Desired total number of allocations.
     pub desired_total: i64,
-    /// How many were placed.
+    /// Number of placed allocations.
     pub placed_allocs: i64,
-    /// How many are healthy.
+    /// Number of healthy allocations.
     pub healthy_allocs: i64,
-    /// How many are not.
+    /// Number of unhealthy allocations.
     pub unhealthy_allocs: i64,
 }
 
-/// Where a deployment stands.
+/// Status of a deployment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DeploymentStatus {
-    /// Just made.
+    /// Newly created.
     #[default]
     Initializing,
-    /// Multi-region.
+    /// Multi-region only.
     Pending,
-    /// Goes on.
+    /// In progress.
     Running,
-    /// Somebody paused it.
+    /// Paused by an operator.
     Paused,
-    /// Multi-region.
+    /// Multi-region only.
     Blocked,
-    /// Multi-region.
+    /// Multi-region only.
     Unblocking,
-    /// Done.
+    /// Completed successfully.
     Successful,
-    /// Given up.
+    /// Failed, or marked as failed by an operator.
     Failed,
-    /// Another took its place.
+    /// Superseded by a newer version, or the job was stopped.
     Cancelled,
 }
 
 impl DeploymentStatus {
-    /// Whether it still goes on.
+    /// Whether the status is not terminal.
     pub fn is_active(self) -> bool {
         match self {
             Self::Initializing

@@ -1,4 +1,4 @@
-//! ◆ Durations as Go writes and reads them: `1h30m0s`.
+//! Go's duration syntax, such as `1h30m0s`. Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -10,26 +10,26 @@ const SECOND: u64 = 1_000_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 
-/// Why text is no duration. The text is Go's, which clients know.
+/// An invalid duration. The messages are Go's, which clients match.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// Not of the form number-unit, or too large.
+    /// Not a sequence of numbers with units, or out of range.
     #[error("time: invalid duration {}", quote(.0))]
     Invalid(String),
     /// A number without a unit.
     #[error("time: missing unit in duration {}", quote(.0))]
     MissingUnit(String),
-    /// A unit that is none of `h m s ms us ns`.
+    /// A unit other than `h m s ms us ns`.
     #[error("time: unknown unit {} in duration {}", quote(.unit), quote(.text))]
     UnknownUnit {
         /// The unit.
         unit: String,
-        /// The whole text.
+        /// The full input.
         text: String,
     },
 }
 
-/// Reads `1h30m`, `1.5s`, `-2ms`, `0`.
+/// Parses a duration such as `1h30m`, `1.5s`, `-2ms` or `0`.
 pub fn parse(text: &str) -> Result<Nanos, DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
     let (negative, mut rest) = match text.as_bytes().first() {
@@ -54,7 +54,7 @@ pub fn parse(text: &str) -> Result<Nanos, DurationError> {
     i64::try_from(nanos).map(Nanos).map_err(|_| invalid())
 }
 
-/// One number with its unit, in nanoseconds, and what follows it.
+/// Parses one number with its unit. Returns the nanoseconds and the remaining input.
 fn parse_part<'a>(part: &'a str, text: &str) -> Result<(u64, &'a str), DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
     let digits = |s: &str| s.bytes().take_while(u8::is_ascii_digit).count();
@@ -86,12 +86,13 @@ fn parse_part<'a>(part: &'a str, text: &str) -> Result<(u64, &'a str), DurationE
     Ok((whole + fraction_of(fraction, scale), rest))
 }
 
-/// The nanoseconds of a decimal fraction. In floats, as Go has it: `0.3333333333333333333h` is 20 minutes.
+/// Converts a decimal fraction to nanoseconds. Uses floats as Go does, so `0.3333333333333333333h`
+/// is exactly 20 minutes.
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a fraction of a unit fits, and its last digits do not count"
+    reason = "a fraction of a unit fits, and its last digits are insignificant"
 )]
 fn fraction_of(digits: &str, scale: u64) -> u64 {
     let mut value: u64 = 0;
@@ -104,7 +105,7 @@ fn fraction_of(digits: &str, scale: u64) -> u64 {
     (value as f64 * (scale as f64 / worth)) as u64
 }
 
-/// Go's time package quotes what is not ASCII byte by byte.
+/// Quotes like Go's `time` package, which escapes non-ASCII input byte by byte.
 fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -115,7 +116,7 @@ fn quote(text: &str) -> String {
                 quoted.push(char::from(byte));
             }
             b' '..=b'~' => quoted.push(char::from(byte)),
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             _ => write!(quoted, "\\x{byte:02x}").unwrap_or_default(),
         }
     }
@@ -123,7 +124,7 @@ fn quote(text: &str) -> String {
     quoted
 }
 
-/// Writes `1h30m0s`, `1.5s`, `2ms`, `0s`.
+/// Formats a duration as Go does: `1h30m0s`, `1.5s`, `2ms`, `0s`.
 pub fn format(duration: Nanos) -> String {
     let nanos = duration.0.unsigned_abs();
     let sign = if duration.0 < 0 { "-" } else { "" };

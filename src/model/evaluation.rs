@@ -1,4 +1,4 @@
-//! ◆ An evaluation: somebody should look whether a job is as it should be.
+//! Evaluations, the scheduler's units of work. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -10,123 +10,125 @@ use super::metric::AllocMetric;
 use super::plan::PlanAnnotations;
 use super::time::{Nanos, Timestamp};
 
-/// A look at a job that somebody should take. Nomad: empty fields are left out.
+/// A request to reconcile a job's allocations with its specification. Empty fields are omitted, as
+/// in Nomad.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Evaluation {
-    /// A UUID.
+    /// UUID.
     #[serde(rename = "ID")]
     pub id: EvalId,
-    /// The job's namespace.
+    /// Namespace of the job.
     pub namespace: String,
-    /// The job's priority, unless somebody chose another.
+    /// The job's priority, unless the request overrode it.
     pub priority: i64,
     /// The scheduler: a job type, or `_core`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// What asked for it.
+    /// The cause of the evaluation.
     pub triggered_by: EvalTrigger,
-    /// The job.
+    /// ID of the job.
     #[serde(rename = "JobID")]
     pub job_id: String,
-    /// The job's specification it is for.
+    /// Modify index of the job specification being evaluated.
     #[serde(skip_serializing_if = "is_zero")]
     pub job_modify_index: Index,
-    /// The node that asked for it, if one did.
+    /// The node that triggered the evaluation, if any.
     #[serde(rename = "NodeID", skip_serializing_if = "NodeId::is_empty")]
     pub node_id: NodeId,
-    /// That node's state it is for.
+    /// Modify index of that node.
     #[serde(skip_serializing_if = "is_zero")]
     pub node_modify_index: Index,
-    /// The deployment it belongs to.
+    /// The deployment that the evaluation belongs to.
     #[serde(rename = "DeploymentID", skip_serializing_if = "DeploymentId::is_empty")]
     pub deployment_id: DeploymentId,
-    /// Where it stands.
+    /// Current status.
     pub status: EvalStatus,
-    /// A sentence about that.
+    /// Human-readable reason for `status`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub status_description: String,
     /// Deprecated form of `wait_until`.
     #[serde(skip_serializing_if = "is_no_time")]
     pub wait: Nanos,
-    /// When it may be looked at.
+    /// Earliest time at which the evaluation may be processed.
     #[serde(with = "super::time::rfc3339", skip_serializing_if = "is_never")]
     pub wait_until: Timestamp,
-    /// The one that follows.
+    /// The follow-up evaluation.
     #[serde(skip_serializing_if = "EvalId::is_empty")]
     pub next_eval: EvalId,
-    /// The one before.
+    /// The evaluation that created this one.
     #[serde(skip_serializing_if = "EvalId::is_empty")]
     pub previous_eval: EvalId,
-    /// The blocked one that waits for room for what could not be placed.
+    /// The blocked evaluation that waits for capacity for the failed placements.
     #[serde(skip_serializing_if = "EvalId::is_empty")]
     pub blocked_eval: EvalId,
-    /// Why placements failed, by group.
+    /// Placement failures by group.
     #[serde(
         rename = "FailedTGAllocs",
         skip_serializing_if = "BTreeMap::is_empty",
         deserialize_with = "super::go_json::deserialize"
     )]
     pub failed_tg_allocs: BTreeMap<String, AllocMetric>,
-    /// What the plan would do.
+    /// Summary of the plan's changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan_annotations: Option<PlanAnnotations>,
-    /// For a blocked one: which computed classes of nodes were feasible.
+    /// Feasibility by computed node class. Blocked evaluations only.
     #[serde(
         skip_serializing_if = "BTreeMap::is_empty",
         deserialize_with = "super::go_json::deserialize"
     )]
     pub class_eligibility: BTreeMap<String, bool>,
-    /// Enterprise.
+    /// Nomad Enterprise only.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub quota_limit_reached: String,
-    /// For a blocked one: whether conditions on unique attributes make classes useless.
+    /// Whether constraints on unique attributes make `class_eligibility` unusable. Blocked
+    /// evaluations only.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub escaped_computed_class: bool,
-    /// Whether `plan_annotations` were asked for.
+    /// Whether `plan_annotations` were requested.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub annotate_plan: bool,
-    /// Allocations that could not be placed, by group.
+    /// Number of allocations that could not be placed, by group.
     #[serde(
         skip_serializing_if = "BTreeMap::is_empty",
         deserialize_with = "super::go_json::deserialize"
     )]
     pub queued_allocations: BTreeMap<String, i64>,
-    /// The state the scheduler looked at.
+    /// Index of the state snapshot that the scheduler used.
     #[serde(skip_serializing_if = "is_zero")]
     pub snapshot_index: Index,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
-    /// When it was made.
+    /// Creation time.
     pub create_time: Timestamp,
-    /// When it last changed.
+    /// Time of the last change.
     pub modify_time: Timestamp,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_no_time(time: &Nanos) -> bool {
     time.0 == 0
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_never(time: &Timestamp) -> bool {
     time.is_never()
 }
 
 impl Evaluation {
-    /// The job it is for.
+    /// Returns the key of the job.
     pub fn job_key(&self) -> JobKey {
         JobKey::new(self.namespace.as_str(), self.job_id.as_str())
     }
 
-    /// Whether nothing more happens with it.
+    /// Whether the status is final.
     pub fn is_terminal(&self) -> bool {
         match self.status {
             EvalStatus::Complete | EvalStatus::Failed | EvalStatus::Canceled => true,
@@ -135,24 +137,24 @@ impl Evaluation {
     }
 }
 
-/// Where an evaluation stands.
+/// Status of an evaluation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EvalStatus {
-    /// Waits for room.
+    /// Waiting for capacity.
     Blocked,
-    /// Waits for a scheduler.
+    /// Waiting for a scheduler.
     #[default]
     Pending,
-    /// Done.
+    /// Processed.
     Complete,
-    /// Given up.
+    /// Processing failed.
     Failed,
-    /// Another took its place.
+    /// Superseded by another evaluation.
     Canceled,
 }
 
-/// What asked for an evaluation.
+/// The cause of an evaluation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EvalTrigger {

@@ -1,27 +1,27 @@
-//! ◆ An event: what a change of the state tells subscribers of the event stream.
+//! Events of the event stream. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Index;
 
-/// What subscribers are told.
+/// A state change, as delivered to subscribers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Event {
-    /// `Job`, `Evaluation`, `Allocation`, `Deployment`, `Node` …
+    /// `Job`, `Evaluation`, `Allocation`, `Deployment`, `Node` and so on.
     pub topic: String,
-    /// Nomad's type, by the command that caused it.
+    /// Nomad's event type, determined by the command that caused the change.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// The id of what changed.
+    /// ID of the changed object.
     pub key: String,
-    /// Its namespace.
+    /// Namespace of the changed object.
     pub namespace: String,
-    /// Related ids that match a subscription too.
+    /// Related IDs that also match a subscription.
     #[serde(with = "super::go_json")]
     pub filter_keys: Vec<String>,
-    /// Where it happened.
+    /// Raft index of the change.
     pub index: Index,
     /// `{ "<Topic>": … }`.
     pub payload: Value,

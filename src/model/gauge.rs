@@ -1,11 +1,12 @@
-//! ◆ A number that monitoring keeps, under the name that Nomad gives it.
+//! Gauge metrics, named as in Nomad. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
-/// What a number is about: a node, a job, a task.
+/// Metric labels, such as the node, job or task.
 pub type Labels = BTreeMap<&'static str, String>;
 
-/// Of whose launch or dispatch a job is one, and which; nothing of a job that was registered as it is.
+/// Returns the parent and launch labels of a periodic or dispatched child job. Empty for other
+/// jobs.
 pub fn launch(id: &str, parent: &str) -> Vec<(&'static str, String)> {
     if parent.is_empty() {
         return Vec::new();
@@ -17,26 +18,26 @@ pub fn launch(id: &str, parent: &str) -> Vec<(&'static str, String)> {
     labels
 }
 
-/// A number at the moment somebody asked.
+/// A sampled metric value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Gauge {
-    /// With dots, as in `nomad.client.host.memory.total`.
+    /// Dotted name, such as `nomad.client.host.memory.total`.
     pub name: &'static str,
-    /// What it is about.
+    /// Labels that identify the series.
     pub labels: Labels,
-    /// In the unit that Nomad's documentation says.
+    /// The value, in the unit given by Nomad's documentation.
     pub value: f64,
 }
 
 impl Gauge {
-    /// A number about what `labels` say.
+    /// Creates a gauge with a copy of `labels`.
     pub fn new(name: &'static str, labels: &Labels, value: f64) -> Self {
         Self { name, labels: labels.clone(), value }
     }
 }
 
-/// A whole number as a gauge has it.
-#[expect(clippy::cast_precision_loss, reason = "nobody looks at the 16th digit")]
+/// Converts an integer to a gauge value.
+#[expect(clippy::cast_precision_loss, reason = "gauges do not need more than 15 significant digits")]
 pub fn float(number: impl Into<i128>) -> f64 {
     number.into() as f64
 }

@@ -1,11 +1,12 @@
-//! ◆ Names with wildcards.
+//! Wildcard matching. Pure: no I/O, clock or randomness.
 
-/// Whether `text` fits `pattern`, in which `*` stands for any characters and `?` for one. Takes no more steps than the product of
-/// their lengths, whatever they are.
+/// Whether `text` matches `pattern`, in which `*` matches any sequence and `?` any single byte. The
+/// worst-case time is proportional to the product of the two lengths.
 pub fn fits(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut next, mut at) = (0, 0);
-    // What follows the last star, and where in the text that was tried last.
+    // Backtracking point: the pattern position after the last star, and the text position last
+    // tried.
     let mut star = None;
     while let Some(byte) = text.get(at) {
         match pattern.get(next) {
@@ -50,7 +51,7 @@ mod tests {
         assert!(!fits(&"*a".repeat(1000), &"a".repeat(999)));
     }
 
-    /// The definition itself.
+    /// Naive reference implementation.
     fn plainly(pattern: &[u8], text: &[u8]) -> bool {
         match (pattern.split_first(), text.split_first()) {
             (None, None) => true,

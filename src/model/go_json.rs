@@ -1,10 +1,11 @@
-//! ◆ Go's manners in JSON: an empty slice or map is `null`, and `null` is read as empty.
+//! Serde helpers for Go-compatible JSON: an empty slice or map is written as `null`, and `null` is
+//! read as empty. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Something that has no elements.
+/// A collection that can be empty.
 pub trait Empty {
-    /// Whether there is nothing in it.
+    /// Whether the collection has no elements.
     fn is_empty(&self) -> bool;
 }
 

@@ -1,4 +1,4 @@
-//! ◆ A task group: tasks that are placed together on one node.
+//! Task groups, their ephemeral disk and scaling policies. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -20,49 +20,49 @@ use super::{Index, go_json};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskGroup {
-    /// Its name, unique in the job.
+    /// Name, unique within the job.
     pub name: String,
-    /// How many allocations of it there should be.
+    /// Desired number of allocations.
     pub count: i64,
-    /// Conditions.
+    /// Placement constraints.
     #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
-    /// Wishes.
+    /// Placement preferences.
     #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
-    /// Spreads.
+    /// Spread rules.
     #[serde(with = "go_json")]
     pub spreads: Vec<Spread>,
-    /// Its tasks, in the order of the job file.
+    /// Tasks, in job file order.
     #[serde(with = "go_json")]
     pub tasks: Vec<Task>,
     /// Volumes by name.
     #[serde(with = "go_json")]
     pub volumes: BTreeMap<String, VolumeRequest>,
-    /// The policy its tasks start from.
+    /// Default restart policy of the tasks.
     pub restart_policy: RestartPolicy,
-    /// What happens when its node is not heard of.
+    /// Behaviour when the node disconnects.
     pub disconnect: Option<DisconnectStrategy>,
-    /// When a failed allocation is replaced; none for system jobs.
+    /// Policy for replacing failed allocations. `None` for system jobs.
     pub reschedule_policy: Option<ReschedulePolicy>,
-    /// The disk its tasks share.
+    /// The disk shared by the tasks.
     pub ephemeral_disk: EphemeralDisk,
-    /// How a change is rolled out; none for batch jobs.
+    /// Rollout strategy. `None` for batch jobs.
     pub update: Option<UpdateStrategy>,
-    /// How it leaves a drained node; service jobs only.
+    /// Migration strategy for node drains. Service jobs only.
     pub migrate: Option<MigrateStrategy>,
-    /// Its network: none or one.
+    /// At most one network.
     #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
-    /// Free-form metadata, over the job's.
+    /// Free-form metadata. Overrides the job's.
     #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
     /// Services of the group.
     #[serde(with = "go_json")]
     pub services: Vec<Service>,
-    /// The wait between leaving the catalogue and the first kill.
+    /// Delay between service deregistration and the first kill signal.
     pub shutdown_delay: Option<Nanos>,
-    /// How long a batch allocation may run.
+    /// Maximum run time of a batch allocation.
     pub max_run_duration: Option<Nanos>,
     /// Deprecated and ignored.
     pub stop_after_client_disconnect: Option<Nanos>,
@@ -70,71 +70,71 @@ pub struct TaskGroup {
     pub max_client_disconnect: Option<Nanos>,
     /// Deprecated and ignored.
     pub prevent_reschedule_on_lost: bool,
-    /// How it may be scaled.
+    /// Scaling policy.
     pub scaling: Option<ScalingPolicy>,
-    /// Kept as given.
+    /// Stored as submitted.
     pub consul: Option<Consul>,
 }
 
 impl TaskGroup {
-    /// The services of the group and of its tasks.
+    /// Returns the services of the group and of its tasks.
     pub fn all_services(&self) -> impl Iterator<Item = &Service> {
         self.services.iter().chain(self.tasks.iter().flat_map(|task| &task.services))
     }
 
-    /// Whether its tasks have the templates that those of `other` have.
+    /// Whether both groups' tasks have identical templates.
     pub fn has_templates_of(&self, other: &Self) -> bool {
         let own = self.tasks.iter().map(|task| &task.templates);
         own.eq(other.tasks.iter().map(|task| &task.templates))
     }
 
-    /// The task of that name.
+    /// Returns the task with this name.
     pub fn task(&self, name: &str) -> Option<&Task> {
         self.tasks.iter().find(|task| task.name == name)
     }
 
-    /// The mode of its network as the job says it; empty where it does not.
+    /// Returns the network mode, or an empty string if the job sets none.
     pub fn network_mode(&self) -> &str {
         self.networks.first().map_or("", |network| network.mode.as_str())
     }
 }
 
-/// The disk a group's tasks share.
+/// The disk shared by a group's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EphemeralDisk {
-    /// Whether a replacement should get the data, on the same node if it can.
+    /// Whether a replacement inherits the data, and prefers the same node.
     pub sticky: bool,
-    /// MiB that are reserved.
+    /// Reserved size in MiB.
     #[serde(rename = "SizeMB")]
     pub size_mb: i64,
     /// Whether the data is copied to another node.
     pub migrate: bool,
 }
 
-/// How a group or task may be scaled.
+/// Scaling policy of a group or task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ScalingPolicy {
-    /// A UUID.
+    /// UUID.
     #[serde(rename = "ID")]
     pub id: String,
     /// `horizontal`, `vertical_cpu` or `vertical_mem`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Namespace, Job, Group, Task.
+    /// The keys are `Namespace`, `Job`, `Group` and `Task`.
     #[serde(with = "go_json")]
     pub target: BTreeMap<String, String>,
     /// Opaque to the servers.
     pub policy: Option<Map<String, Value>>,
-    /// The least count.
+    /// Minimum count.
     pub min: i64,
-    /// The greatest count.
+    /// Maximum count.
     pub max: i64,
-    /// Whether it is in force.
+    /// Whether the policy is enabled.
     pub enabled: bool,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }

@@ -1,8 +1,10 @@
-//! ◆ Maps and sets for keys that are looked up very often: ids, and places in a list.
+//! Maps and sets with a fast hash, for hot lookups by ID or list index.
 //!
-//! As in `std`, with a hash that costs a few nanoseconds where `SipHash` costs tens. Its seed differs from process to
-//! process, but it is no defence against somebody who chooses keys to collide: for names that come from outside take
-//! `std`'s own. Iterate over one only where the order does not matter.
+//! The hash costs a few nanoseconds where `SipHash` costs tens. It is seeded per process but does
+//! not resist deliberate collisions, so use the `std` collections for untrusted keys. Iterate only
+//! where the order does not matter.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use foldhash::fast::RandomState;
 

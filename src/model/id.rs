@@ -1,4 +1,5 @@
-//! ◆ Identities. Each noun has its own type, so one cannot be passed for another.
+//! Typed IDs and keys, so that one kind of ID cannot be passed for another.
+//! Pure: no I/O, clock or randomness.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -15,22 +16,22 @@ macro_rules! id {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Takes the text as it is.
+            /// Wraps `text` without validating it.
             pub fn new(text: impl Into<Arc<str>>) -> Self {
                 Self(text.into())
             }
 
-            /// The text.
+            /// Returns the ID as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// Whether there is no id.
+            /// Whether the ID is unset.
             pub fn is_empty(&self) -> bool {
                 self.0.is_empty()
             }
 
-            /// The first eight characters, as people see it.
+            /// Returns the first eight characters, for display.
             pub fn short(&self) -> &str {
                 self.0.get(..8).unwrap_or(&self.0)
             }
@@ -38,7 +39,7 @@ macro_rules! id {
 
         impl Default for $name {
             fn default() -> Self {
-                // Shared: an object that is made has many that are filled in later.
+                // `Arc::default` does not allocate, and new objects have many unset IDs.
                 Self(Arc::default())
             }
         }
@@ -84,7 +85,8 @@ id!(
     EvalId
 );
 id!(
-    /// A node's UUID. Kept in the node's data directory; never an address and never used twice.
+    /// A node's UUID. Stored in the node's data directory, independent of its address and never
+    /// reused.
     NodeId
 );
 id!(
@@ -92,11 +94,11 @@ id!(
     DeploymentId
 );
 id!(
-    /// What a key is called: a root key's UUID, or the fingerprint of the key that root keys are sealed with.
+    /// A root key's UUID, or the fingerprint of the key-encryption key.
     KeyId
 );
 
-/// What identifies a job: its namespace and its ID, which people choose.
+/// Primary key of a job: its namespace and user-chosen ID.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JobKey {
     /// The namespace.
@@ -106,9 +108,10 @@ pub struct JobKey {
 }
 
 impl JobKey {
-    /// The key of job `id` in `namespace`.
+    /// Creates the key of job `id` in `namespace`.
     pub fn new(namespace: impl AsRef<str>, id: impl Into<Arc<str>>) -> Self {
-        // Most keys have this one. Shared, it is neither allocated nor fetched to be compared.
+        // Most keys are in the default namespace. Sharing it avoids an allocation and allows
+        // comparison by pointer.
         static DEFAULT: LazyLock<Arc<str>> = LazyLock::new(|| "default".into());
         let namespace = match namespace.as_ref() {
             "default" => Arc::clone(&DEFAULT),
@@ -133,7 +136,7 @@ impl PartialOrd for JobKey {
     }
 }
 
-/// What identifies a service in the catalogue: its namespace and its name.
+/// Key of a service in the catalog: its namespace and name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServiceKey {
     /// The namespace.
@@ -143,7 +146,7 @@ pub struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// The key of service `name` in `namespace`.
+    /// Creates the key of service `name` in `namespace`.
     pub fn new(namespace: impl Into<Arc<str>>, name: impl Into<Arc<str>>) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
     }
@@ -155,18 +158,18 @@ impl fmt::Display for JobKey {
     }
 }
 
-/// What identifies a variable: its namespace and its path.
+/// Primary key of a variable: its namespace and path.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VariableKey {
     /// The namespace.
     pub namespace: Arc<str>,
-    /// The path, without a slash at either end.
+    /// The path, without leading or trailing slashes.
     pub path: Arc<str>,
 }
 
 impl VariableKey {
-    /// The key of the variable at `path` in `namespace`.
+    /// Creates the key of the variable at `path` in `namespace`.
     pub fn new(namespace: impl Into<Arc<str>>, path: impl Into<Arc<str>>) -> Self {
         Self { namespace: namespace.into(), path: path.into() }
     }

@@ -1,4 +1,4 @@
-//! ◆ A job: what somebody wants to run.
+//! Jobs, job summaries and job submissions. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -13,142 +13,144 @@ use super::policy::{ParameterizedJobConfig, PeriodicConfig, UpdateStrategy};
 use super::time::Timestamp;
 use super::{Index, go_json};
 
-/// A job, validated and with every default filled in.
+/// A validated job with all defaults filled in.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "Nomad's job has these flags")]
 pub struct Job {
-    /// Whether it should not run; a stopped job is kept until it is purged or collected.
+    /// Whether the job is stopped. A stopped job is retained until it is purged or
+    /// garbage-collected.
     pub stop: bool,
-    /// Its region, `global` unless configured.
+    /// Region. Defaults to `global`.
     pub region: String,
-    /// Its namespace.
+    /// Namespace.
     pub namespace: String,
-    /// Its ID, unique in the namespace.
+    /// ID, unique within the namespace.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The job that launched or dispatched it; empty for most.
+    /// ID of the periodic or parameterized parent job, or empty.
     #[serde(rename = "ParentID")]
     pub parent_id: String,
-    /// Its name, usually the ID.
+    /// Display name, usually the same as the ID.
     pub name: String,
-    /// Its scheduler.
+    /// Scheduler type.
     #[serde(rename = "Type")]
     pub kind: JobType,
-    /// 1 to 100; a higher one is scheduled first.
+    /// Priority from 1 to 100. Higher priorities are scheduled first.
     pub priority: i64,
-    /// Whether a plan is applied whole or not at all.
+    /// Whether plans are applied atomically.
     pub all_at_once: bool,
-    /// Data centre patterns.
+    /// Datacenter names, which may contain wildcards.
     #[serde(with = "go_json")]
     pub datacenters: Vec<String>,
-    /// The pool its nodes are taken from.
+    /// The node pool to place in.
     pub node_pool: String,
-    /// Conditions for every group.
+    /// Constraints that apply to every group.
     #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
-    /// Wishes for every group.
+    /// Affinities that apply to every group.
     #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
-    /// Spreads for every group.
+    /// Spreads that apply to every group.
     #[serde(with = "go_json")]
     pub spreads: Vec<Spread>,
-    /// Its groups, in the order of the job file.
+    /// Task groups, in job file order.
     #[serde(with = "go_json")]
     pub task_groups: SharedVec<TaskGroup>,
-    /// Nomad: the job-level strategy stays visible beside the groups' own; only the groups' have effect.
+    /// Job-level update strategy. Returned for Nomad compatibility; only the groups' strategies
+    /// take effect.
     pub update: UpdateStrategy,
-    /// Enterprise; kept as given.
+    /// Nomad Enterprise only. Stored as submitted.
     pub multiregion: Option<Value>,
-    /// When it is launched.
+    /// Launch schedule of a periodic job.
     pub periodic: Option<PeriodicConfig>,
-    /// What a dispatch may give.
+    /// Inputs that a dispatch may supply.
     pub parameterized_job: Option<ParameterizedJobConfig>,
-    /// Whether it was made by a dispatch.
+    /// Whether the job was created by a dispatch.
     pub dispatched: bool,
-    /// The token that made its dispatch idempotent.
+    /// Idempotency token of the dispatch.
     pub dispatch_idempotency_token: String,
-    /// What a dispatch gave, base64.
+    /// Dispatch payload, base64-encoded.
     pub payload: Option<String>,
     /// Free-form metadata.
     #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
-    /// Description and links for people.
+    /// Description and links for the UI.
     #[serde(rename = "UI")]
     pub ui: Option<JobUi>,
-    /// Legacy, kept as given.
+    /// Legacy field, stored as submitted.
     pub consul_namespace: String,
-    /// Legacy, kept as given.
+    /// Legacy field, stored as submitted.
     pub vault_namespace: String,
-    /// Who registered it.
+    /// Accessor ID of the token that registered the job.
     #[serde(rename = "NomadTokenID")]
     pub nomad_token_id: String,
     /// Derived by the state machine.
     pub status: JobStatus,
-    /// A sentence about the status.
+    /// Human-readable reason for `status`.
     pub status_description: String,
-    /// Whether this version ran well once; what auto-revert goes back to.
+    /// Whether this version has been deployed successfully. Auto-revert targets stable versions.
     pub stable: bool,
-    /// Counts changes of the specification, from 0.
+    /// Version of the specification, starting at 0.
     pub version: u64,
-    /// When this version was submitted.
+    /// Submission time of this version.
     pub submit_time: Timestamp,
-    /// When it was first registered.
+    /// Raft index of the first registration.
     pub create_index: Index,
-    /// When its row last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
-    /// When its specification last changed.
+    /// Raft index of the last change to the specification.
     pub job_modify_index: Index,
-    /// A name somebody gave this version.
+    /// Tag of this version.
     pub version_tag: Option<JobVersionTag>,
 }
 
 impl Job {
-    /// What identifies it.
+    /// Returns the job's primary key.
     pub fn key(&self) -> JobKey {
         JobKey::new(self.namespace.as_str(), self.id.as_str())
     }
 
-    /// The group of that name.
+    /// Returns the group with this name.
     pub fn group(&self, name: &str) -> Option<&TaskGroup> {
         self.task_groups.iter().find(|group| group.name == name)
     }
 
-    /// Whether nothing of it should run.
+    /// Whether the job is stopped.
     pub fn is_stopped(&self) -> bool {
         self.stop
     }
 
-    /// Whether it is only a template for launches or dispatches.
+    /// Whether the job is only a template for periodic or dispatched children.
     pub fn is_parent(&self) -> bool {
         self.periodic.is_some() || self.is_parameterized()
     }
 
-    /// Whether it waits to be dispatched.
+    /// Whether the job is a parameterized parent rather than a dispatched child.
     pub fn is_parameterized(&self) -> bool {
         self.parameterized_job.is_some() && !self.dispatched
     }
 }
 
-/// Which scheduler places a job.
+/// The scheduler that handles a job.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum JobType {
-    /// Runs until it is stopped.
+    /// Runs until stopped.
     #[default]
     Service,
-    /// Runs until it is done.
+    /// Runs to completion.
     Batch,
-    /// One on each node, until it is stopped.
+    /// Runs on every node until stopped.
     System,
-    /// One on each node, until it is done.
+    /// Runs on every node to completion.
     Sysbatch,
 }
 
 impl JobType {
-    /// Nomad's word.
+    /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Service => "service",
@@ -159,92 +161,92 @@ impl JobType {
     }
 }
 
-/// What became of a job, as its evaluations and allocations tell.
+/// Status of a job, derived from its evaluations and allocations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum JobStatus {
-    /// Nothing was placed yet.
+    /// No allocation has been placed yet.
     #[default]
     Pending,
-    /// Something runs or should.
+    /// At least one allocation is running or should run.
     Running,
-    /// Nothing runs and nothing will.
+    /// All evaluations and allocations are terminal.
     Dead,
 }
 
-/// A description and links for people.
+/// A job's `ui` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobUi {
     /// Markdown.
     pub description: String,
-    /// Links.
+    /// Related links.
     #[serde(with = "go_json")]
     pub links: Vec<JobUiLink>,
 }
 
-/// A link for people.
+/// A link in a job's `ui` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobUiLink {
-    /// Its text.
+    /// Link text.
     pub label: String,
-    /// Where it leads.
+    /// Link target.
     pub url: String,
 }
 
-/// A name that somebody gave a version.
+/// A user-assigned tag on a job version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobVersionTag {
-    /// The name.
+    /// Tag name.
     pub name: String,
-    /// What for.
+    /// Free-form description.
     pub description: String,
-    /// When.
+    /// Time at which the tag was applied.
     pub tagged_time: Timestamp,
 }
 
-/// How many allocations of a job are in which state. Kept as a row of its own.
+/// Allocation counts of a job by state. Stored as a separate row.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobSummary {
-    /// The job.
+    /// ID of the job.
     #[serde(rename = "JobID")]
     pub job_id: String,
-    /// Its namespace.
+    /// Namespace of the job.
     pub namespace: String,
-    /// By group name.
+    /// Counts by group name.
     pub summary: BTreeMap<String, GroupSummary>,
-    /// For parents of launches and dispatches.
+    /// Child job counts of a periodic or parameterized job.
     pub children: Option<ChildrenSummary>,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
-/// How many allocations of a group are in which state.
+/// Allocation counts of a group by state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct GroupSummary {
-    /// Could not be placed.
+    /// Not placed yet.
     pub queued: i64,
-    /// Ended well.
+    /// Finished successfully.
     pub complete: i64,
-    /// Ended badly.
+    /// Finished with a failure.
     pub failed: i64,
-    /// Run.
+    /// Running.
     pub running: i64,
-    /// Were placed and do not run yet.
+    /// Placed but not running yet.
     pub starting: i64,
-    /// Were on a node that went down.
+    /// On a node that went down.
     pub lost: i64,
-    /// Are on a node that is not heard of.
+    /// On a disconnected node.
     pub unknown: i64,
 }
 
-/// How many children of a job are in which state.
+/// Child job counts by state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChildrenSummary {
@@ -252,11 +254,11 @@ pub struct ChildrenSummary {
     pub pending: i64,
     /// Running.
     pub running: i64,
-    /// Done.
+    /// Finished or stopped.
     pub dead: i64,
 }
 
-/// What a job was submitted as: its source text and variables.
+/// The source text and variables that a job version was submitted with.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobSubmission {
@@ -267,15 +269,15 @@ pub struct JobSubmission {
     /// Values of simple variables.
     #[serde(with = "go_json")]
     pub variable_flags: BTreeMap<String, String>,
-    /// Variable files, and complex values, as HCL.
+    /// Variable files and complex values, as HCL.
     pub variables: String,
-    /// The job's namespace.
+    /// Namespace of the job.
     pub namespace: String,
-    /// The job.
+    /// ID of the job.
     #[serde(rename = "JobID")]
     pub job_id: String,
-    /// The version it made.
+    /// The job version that the submission created.
     pub version: u64,
-    /// When.
+    /// Raft index of the submission.
     pub job_modify_index: Index,
 }

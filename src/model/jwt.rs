@@ -1,4 +1,5 @@
-//! ◆ What a token says, and how it is written: a JSON Web Token (RFC 7519).
+//! Claims and encoding of workload identity tokens, which are JSON Web Tokens (RFC 7519).
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +9,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::{KeyId, Timestamp};
 
-/// What signs a token.
+/// Signature algorithm of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Algorithm {
-    /// Costs next to nothing.
+    /// Fast to sign and verify.
     #[serde(rename = "EdDSA")]
     Ed25519,
-    /// What every reader of tokens understands; the large clouds take nothing else.
+    /// Supported by every JWT library, and the only algorithm that the large cloud providers
+    /// accept.
     #[serde(rename = "RS256")]
     Rsa,
 }
 
-/// Tells a root key's second public key from its first: many readers look for nothing but the id.
+/// Distinguishes a root key's Ed25519 key from its RSA key, because many verifiers select keys by
+/// `kid` alone.
 const SECOND: &str = "-ed25519";
 
 impl Algorithm {
-    /// The id of the public key that follows from a root key.
+    /// Returns the `kid` of the root key's public key for this algorithm.
     pub fn key_id(self, root_key: &KeyId) -> String {
         match self {
             Self::Ed25519 => format!("{root_key}{SECOND}"),
@@ -47,60 +50,60 @@ struct Header {
     typ: String,
 }
 
-/// Who a task is. Times are seconds since the Unix epoch.
+/// Claims of a workload identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// Whom it is told.
+    /// Audience.
     pub aud: Vec<String>,
-    /// Until when that is true; none for as long as the allocation lives.
+    /// Expiry, in Unix seconds. Without it the token is valid for the lifetime of the allocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exp: Option<i64>,
-    /// When it was said.
+    /// Issue time, in Unix seconds.
     pub iat: i64,
-    /// By whom, if the servers have a name that others know.
+    /// Issuer URL, if one is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iss: Option<String>,
-    /// No other token has it.
+    /// Unique token ID.
     pub jti: String,
-    /// Not before this time.
+    /// Start of validity, in Unix seconds.
     pub nbf: i64,
     /// `region:namespace:job:group:task:identity`.
     pub sub: String,
     /// The task's namespace.
     pub nomad_namespace: String,
-    /// Its job, or the one that launched it.
+    /// The task's job, or the parent of a periodic or dispatched job.
     pub nomad_job_id: String,
-    /// Its allocation.
+    /// The task's allocation.
     pub nomad_allocation_id: String,
-    /// Its name.
+    /// The task's name.
     pub nomad_task: String,
-    /// What its namespace adds.
+    /// Extra claims configured in the namespace.
     #[serde(flatten)]
     pub extra: BTreeMap<String, String>,
 }
 
 impl Claims {
-    /// What `token` says, unproven: for whoever was given it by the servers.
+    /// Decodes the claims without verifying the signature. Only for tokens received from the
+    /// servers.
     pub fn of(token: &str) -> Option<Self> {
         Token::read(token).map(|token| token.claims)
     }
 
-    /// Whether it is told to `audience`, and still true.
+    /// Whether the token is addressed to `audience` and has not expired.
     pub fn is_for(&self, audience: &str, now: Timestamp) -> bool {
         let is_over = self.exp.is_some_and(|end| end <= now.0 / SECOND_NS);
         !is_over && self.aud.iter().any(|one| one == audience)
     }
 }
 
-/// Nanoseconds.
 const SECOND_NS: i64 = 1_000_000_000;
 
-/// A token as somebody showed it. Nothing it says is proven before its signature is checked.
+/// A decoded token. Its contents are untrusted until the signature is verified.
 #[derive(Debug, Clone)]
 pub struct Token {
-    /// What it says.
+    /// The unverified claims.
     pub claims: Claims,
-    /// The root key that it claims to be signed with.
+    /// The root key named in the header.
     pub root_key: KeyId,
     pub algorithm: Algorithm,
     pub message: String,
@@ -108,7 +111,7 @@ pub struct Token {
 }
 
 impl Token {
-    /// Reads a token; nothing when it is none of ours.
+    /// Decodes a token. Returns `None` if it is not in stead's format.
     pub fn read(text: &str) -> Option<Self> {
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
         let (message, signature) = text.rsplit_once('.')?;
@@ -124,16 +127,16 @@ impl Token {
     }
 }
 
-/// What is signed of a token.
+/// Returns the signing input of a token: its encoded header and claims.
 pub fn message(algorithm: Algorithm, root_key: &KeyId, claims: &Claims) -> String {
     let kid = algorithm.key_id(root_key);
     let header = Header { alg: algorithm, kid, typ: "JWT".to_owned() };
-    // Texts and numbers always have a text.
+    // Serializing strings and numbers cannot fail.
     let text = |json: serde_json::Result<Vec<u8>>| URL_SAFE_NO_PAD.encode(json.unwrap_or_default());
     format!("{}.{}", text(serde_json::to_vec(&header)), text(serde_json::to_vec(claims)))
 }
 
-/// The token of a message and its signature.
+/// Appends the encoded signature to the signing input.
 pub fn signed(message: &str, signature: &[u8]) -> String {
     format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
 }

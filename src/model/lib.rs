@@ -1,15 +1,17 @@
-//! ◆ The nouns: jobs, groups, tasks, evaluations, allocations, deployments, nodes, plans.
+//! The data model: jobs, groups, tasks, evaluations, allocations, deployments, nodes and plans.
 //!
-//! Plain data with std and serde only. The JSON of a noun is the JSON that Nomad's servers answer, and the
-//! same text, but for what says nothing ([`compact`]), is what the Raft log and the state rows hold: one
-//! shape from the wire to the disk, so `sqlite3 state.db` shows people what they know. Fields are only ever added, each with a default, so a
-//! newer binary reads an older state.
+//! Each type serializes to the JSON that Nomad's servers return. The Raft log and the state rows
+//! hold the same JSON without its zero values (see `sparse_json`), so `sqlite3 state.db` shows
+//! familiar documents. Fields are only ever added, each with a default, so that a newer binary
+//! reads older state.
 //!
-//! What people send has its own, all-optional shape in `crate::api`, which fills the defaults and refuses
-//! what is wrong: a [`Job`] that reaches the log went through it.
+//! Submitted jobs use the all-optional types of the `api` crate, which fills in defaults and
+//! validates. Every `Job` in the log has passed that validation.
 //!
-//! Nomad: a Go slice or map that was never set is `null`, so empty ones are written as `null` here too
-//! ([`go`]); durations are integers of nanoseconds.
+//! As in Nomad, an empty list or map is written as `null` (see `go_json`), and durations are
+//! integer nanoseconds.
+//!
+//! Pure: no I/O, clock or randomness.
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
@@ -69,7 +71,8 @@ pub use task::Task;
 pub use time::{Nanos, Steady, Timestamp};
 pub use variable::{Items, Sealed, SealedVariable, Variable, VariableLock, VariableMetadata};
 
-/// The position of a change in the replicated log; every row remembers the one that created and last changed it.
+/// Position in the Raft log. Every row records the indexes at which it was created and last
+/// modified.
 pub type Index = u64;
 
 /// Nomad version that the API reports. Clients use it to detect features.

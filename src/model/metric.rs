@@ -1,4 +1,5 @@
-//! ◆ Why a placement went where it went, or nowhere.
+//! Scheduler metrics that explain a placement or a placement failure.
+//! Pure: no I/O, clock or randomness.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,63 +11,64 @@ use super::id::NodeId;
 use super::resources::Resources;
 use super::time::Nanos;
 
-/// What the scheduler saw while it placed one allocation of a group.
+/// Metrics collected while placing one allocation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocMetric {
-    /// Nodes that were looked at.
+    /// Number of nodes evaluated.
     pub nodes_evaluated: i64,
-    /// Nodes that a condition excluded.
+    /// Number of nodes excluded by a constraint.
     pub nodes_filtered: i64,
-    /// Nodes in the pool.
+    /// Number of nodes in the pool.
     pub nodes_in_pool: i64,
-    /// The pool.
+    /// Name of the node pool.
     pub node_pool: String,
-    /// Ready nodes by data centre.
+    /// Ready nodes by datacenter.
     #[serde(with = "go_json")]
     pub nodes_available: BTreeMap<String, i64>,
     /// Excluded nodes by class.
     #[serde(with = "go_json")]
     pub class_filtered: BTreeMap<String, i64>,
-    /// Excluded nodes by the condition that excluded them.
+    /// Excluded nodes by constraint.
     #[serde(with = "go_json")]
     pub constraint_filtered: BTreeMap<String, i64>,
-    /// Nodes without room.
+    /// Number of nodes without enough capacity.
     pub nodes_exhausted: i64,
-    /// Nodes without room by class.
+    /// Exhausted nodes by class.
     #[serde(with = "go_json")]
     pub class_exhausted: BTreeMap<String, i64>,
-    /// Nodes without room by what they lack: `memory`, `cpu`, `network: reserved port collision http=80` …
+    /// Exhausted nodes by dimension, such as `memory`, `cpu` or
+    /// `network: reserved port collision http=80`.
     #[serde(with = "go_json")]
     pub dimension_exhausted: BTreeMap<String, i64>,
-    /// Enterprise.
+    /// Nomad Enterprise only.
     #[serde(with = "go_json")]
     pub quota_exhausted: Vec<String>,
-    /// What was lacking, by task.
+    /// Missing resources by task.
     #[serde(with = "go_json")]
     pub resources_exhausted: BTreeMap<String, Resources>,
     /// Deprecated, always null.
     #[serde(with = "go_json")]
     pub scores: BTreeMap<String, f64>,
-    /// The best five nodes and their scores.
+    /// The five best nodes and their scores.
     #[serde(with = "go_json")]
     pub score_meta_data: Vec<NodeScore>,
-    /// How long the placement took.
+    /// Duration of the placement.
     pub allocation_time: Nanos,
     /// Further placements of the group that failed for the same reason.
     pub coalesced_failures: i64,
 }
 
-/// A node's score and its parts.
+/// A node's score and its components.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeScore {
     /// The node.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// The parts. Few names come again and again, so they are not copied.
+    /// Scores by scorer name. The few distinct names are static, which avoids copies.
     #[serde(with = "go_json")]
     pub scores: BTreeMap<Cow<'static, str>, f64>,
-    /// Their mean.
+    /// Mean of the scores.
     pub norm_score: f64,
 }

@@ -1,4 +1,4 @@
-//! ◆ A group's network and its ports.
+//! Group networks and ports. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use super::go_json;
 
-/// A network a group asks for, or one it was given.
+/// A requested or allocated network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkResource {
     /// `host`, `bridge`, `none`, `cni/<name>`; empty means host.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mode: String,
-    /// Legacy: the device.
+    /// Legacy: device name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub device: String,
-    /// Legacy: its network.
+    /// Legacy: subnet.
     #[serde(rename = "CIDR", skip_serializing_if = "String::is_empty")]
     pub cidr: String,
-    /// Legacy: its address.
+    /// Legacy: IP address.
     #[serde(rename = "IP", skip_serializing_if = "String::is_empty")]
     pub ip: String,
     /// The host name inside the network namespace.
@@ -31,10 +31,10 @@ pub struct NetworkResource {
     /// Resolver settings.
     #[serde(rename = "DNS", skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsConfig>,
-    /// Ports whose host number is fixed.
+    /// Static ports.
     #[serde(skip_serializing_if = "Vec::is_empty", with = "go_json")]
     pub reserved_ports: Vec<Port>,
-    /// Ports whose host number is chosen.
+    /// Ports whose host number the scheduler assigns.
     #[serde(skip_serializing_if = "Vec::is_empty", with = "go_json")]
     pub dynamic_ports: Vec<Port>,
     /// Arguments for CNI plugins.
@@ -42,19 +42,19 @@ pub struct NetworkResource {
     pub cni: Option<CniConfig>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
 impl NetworkResource {
-    /// Static and dynamic ports, static ones first.
+    /// Returns the static ports, then the dynamic ports.
     pub fn ports(&self) -> impl Iterator<Item = &Port> {
         self.reserved_ports.iter().chain(&self.dynamic_ports)
     }
 }
 
-/// What a task's resolver is told.
+/// Contents of a task's `resolv.conf`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DnsConfig {
@@ -82,17 +82,18 @@ pub struct CniConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Port {
-    /// Its label, unique in the group.
+    /// Label, unique within the group.
     pub label: String,
-    /// The number on the host; 0 until one is chosen.
+    /// Host port, or 0 until one is assigned.
     #[serde(skip_serializing_if = "is_zero")]
     pub value: i64,
-    /// The number inside: 0 the same as `value` where the namespace is the host's, −1 always the same.
+    /// Port inside the allocation. 0 means `value` in the host's network namespace, and -1 always
+    /// means `value`.
     #[serde(skip_serializing_if = "is_zero")]
     pub to: i64,
-    /// The named host network it is published on; `default`.
+    /// The named host network to publish on, normally `default`.
     pub host_network: String,
-    /// Whether others may have the same static port (host mode only).
+    /// Whether other allocations may share this static port (host mode only).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_collision: bool,
 }

@@ -1,4 +1,4 @@
-//! ◆ A node: a machine that runs allocations.
+//! Nodes, their resources and their drain state. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -14,98 +14,98 @@ use super::{Index, go_json};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Node {
-    /// A UUID, kept in the node's data directory.
+    /// UUID, stored in the node's data directory.
     #[serde(rename = "ID")]
     pub id: NodeId,
-    /// Proves that it is who it says; never shown.
+    /// Secret that authenticates the node. Never returned by the API.
     #[serde(rename = "SecretID")]
     pub secret_id: String,
-    /// Its data centre.
+    /// Datacenter.
     pub datacenter: String,
-    /// Its name.
+    /// Node name.
     pub name: String,
-    /// Where its own HTTP API is.
+    /// Address of the node's HTTP API.
     #[serde(rename = "HTTPAddr")]
     pub http_addr: String,
-    /// Whether that is TLS.
+    /// Whether the HTTP API uses TLS.
     #[serde(rename = "TLSEnabled")]
     pub tls_enabled: bool,
-    /// The cgroup its tasks live in.
+    /// Parent cgroup of the node's tasks.
     pub cgroup_parent: String,
-    /// What was found out about it.
+    /// Fingerprinted attributes.
     pub attributes: BTreeMap<String, String>,
-    /// What it has.
+    /// Total resources.
     pub node_resources: NodeResources,
-    /// What is kept from tasks.
+    /// Resources withheld from tasks.
     pub reserved_resources: NodeReservedResources,
     /// Links to other systems.
     pub links: BTreeMap<String, String>,
     /// Free-form metadata.
     pub meta: BTreeMap<String, String>,
-    /// A class people gave it.
+    /// Operator-assigned class.
     pub node_class: String,
-    /// Its pool.
+    /// Node pool.
     pub node_pool: String,
-    /// A hash of all that is not unique to it: nodes of one class are equally feasible.
+    /// Hash of all non-unique properties. Nodes with the same computed class are equally feasible.
     pub computed_class: String,
-    /// Set while it is drained.
+    /// Set while the node is draining.
     pub drain_strategy: Option<DrainStrategy>,
-    /// Whether new allocations may be placed on it.
+    /// Whether the node accepts new allocations.
     pub scheduling_eligibility: Eligibility,
-    /// Whether it is heard of.
+    /// Liveness status.
     pub status: NodeStatus,
-    /// A sentence about that.
+    /// Human-readable reason for `status`.
     pub status_description: String,
-    /// When that changed, in seconds since the epoch.
+    /// Time of the last status change, in Unix seconds.
     pub status_updated_at: i64,
     /// The last ten events.
     #[serde(with = "go_json")]
     pub events: Vec<NodeEvent>,
-    /// Its drivers.
+    /// Driver status by name.
     pub drivers: BTreeMap<String, DriverInfo>,
-    /// CSI; kept as given.
+    /// CSI controller plugins, stored as reported.
     #[serde(rename = "CSIControllerPlugins")]
     pub csi_controller_plugins: BTreeMap<String, Value>,
-    /// CSI; kept as given.
+    /// CSI node plugins, stored as reported.
     #[serde(rename = "CSINodePlugins")]
     pub csi_node_plugins: BTreeMap<String, Value>,
     /// Host volumes by name.
     pub host_volumes: BTreeMap<String, HostVolumeInfo>,
-    /// Whether its volumes go with it.
+    /// Whether the node's volumes are garbage-collected with it.
     #[serde(rename = "GCVolumesOnNodeGC")]
     pub gc_volumes_on_node_gc: bool,
     /// Named host networks.
     #[serde(with = "go_json")]
     pub host_networks: BTreeMap<String, HostNetworkInfo>,
-    /// How its last drain ended.
+    /// Outcome of the last drain.
     pub last_drain: Option<DrainMetadata>,
-    /// At most so many allocations; 0 for no limit.
+    /// Maximum number of allocations, or 0 for no limit.
     pub node_max_allocs: i64,
-    /// When it last was not heard of.
+    /// Raft index of the last missed heartbeat.
     pub last_missed_heartbeat_index: Index,
-    /// When it last told of its allocations.
+    /// Raft index of the node's last allocation update.
     pub last_alloc_update_index: Index,
-    /// The key that signed its identity.
+    /// The key that signed the node's identity.
     #[serde(rename = "IdentitySigningKeyID")]
     pub identity_signing_key_id: String,
-    /// When it was first registered.
+    /// Raft index of the first registration.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
 impl Node {
-    /// How many events are kept.
+    /// Maximum number of retained events.
     pub const KEPT_EVENTS: usize = 10;
 
-    /// Whether new allocations may be placed on it.
+    /// Whether the node is ready, eligible and not draining.
     pub fn is_ready(&self) -> bool {
         self.status == NodeStatus::Ready
             && self.drain_strategy.is_none()
             && self.scheduling_eligibility == Eligibility::Eligible
     }
 
-    /// Events that `told`, this node as it tells of itself now, has and this does not.
+    /// Returns the events in a newer registration of this node that are not recorded yet.
     pub fn news<'a>(&self, told: &'a Self) -> impl Iterator<Item = &'a NodeEvent> {
         let has_forgotten = self.events.len() == Self::KEPT_EVENTS;
         let oldest = self.events.first().filter(|_| has_forgotten).map(|event| event.timestamp);
@@ -118,7 +118,7 @@ impl Node {
         told.events.iter().filter(move |event| !is_known(event))
     }
 
-    /// Appends an event and forgets the oldest when there are too many.
+    /// Appends an event, dropping the oldest beyond [`Self::KEPT_EVENTS`].
     pub fn push_event(&mut self, event: NodeEvent) {
         self.events.push(event);
         if self.events.len() > Self::KEPT_EVENTS {
@@ -127,39 +127,39 @@ impl Node {
     }
 }
 
-/// Whether a node is heard of.
+/// Liveness status of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeStatus {
-    /// Registered, and has not told of its allocations yet.
+    /// Registered, but has not reported its allocations yet.
     #[default]
     Initializing,
-    /// Heard of.
+    /// Heartbeating.
     Ready,
-    /// Not heard of; its allocations are lost.
+    /// Missed its heartbeat. Its allocations are lost.
     Down,
-    /// Not heard of; its allocations may come back.
+    /// Missed its heartbeat. Its allocations may reconnect.
     Disconnected,
 }
 
-/// Whether new allocations may be placed on a node.
+/// Whether a node accepts new allocations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Eligibility {
-    /// They may.
+    /// Accepts new allocations.
     #[default]
     Eligible,
-    /// They may not.
+    /// Accepts no new allocations.
     Ineligible,
 }
 
-/// What a node has.
+/// Total resources of a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeResources {
-    /// Processor.
+    /// CPU capacity.
     pub cpu: NodeCpu,
-    /// Cores and their places.
+    /// CPU topology.
     pub processors: NodeProcessors,
     /// Memory.
     pub memory: NodeMemory,
@@ -171,32 +171,32 @@ pub struct NodeResources {
     /// Addresses by interface.
     #[serde(with = "go_json")]
     pub node_networks: Vec<NodeNetwork>,
-    /// Legacy form of the same.
+    /// Legacy form of `node_networks`.
     #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
-    /// Dynamic ports are chosen from here …
+    /// Lower bound of the dynamic port range.
     pub min_dynamic_port: u16,
-    /// … to here.
+    /// Upper bound of the dynamic port range.
     pub max_dynamic_port: u16,
 }
 
-/// What changes of a node's metadata; none removes a key.
+/// An update to a node's metadata. `None` removes the key.
 pub type MetaChange = BTreeMap<String, Option<String>>;
 
-/// A node's processor.
+/// CPU capacity of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeCpu {
-    /// MHz of all cores.
+    /// Total MHz of all cores.
     pub cpu_shares: i64,
-    /// How many cores.
+    /// Number of cores.
     pub total_cpu_cores: u16,
-    /// Which of them tasks may have for themselves.
+    /// Cores that tasks may reserve exclusively.
     #[serde(with = "go_json")]
     pub reservable_cpu_cores: Vec<u16>,
 }
 
-/// Cores and their places; kept as the node tells it.
+/// CPU topology, stored as reported.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeProcessors {
@@ -233,27 +233,27 @@ pub struct NodeDevice {
     pub kind: String,
     /// Model.
     pub name: String,
-    /// Each of them.
+    /// Device instances.
     #[serde(with = "go_json")]
     pub instances: Vec<Value>,
-    /// What is known of them.
+    /// Fingerprinted attributes.
     #[serde(with = "go_json")]
     pub attributes: BTreeMap<String, Value>,
 }
 
-/// An interface of a node.
+/// A network interface of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeNetwork {
     /// `host` or `bridge`.
     pub mode: String,
-    /// Its name.
+    /// Interface name.
     pub device: String,
-    /// Its MAC address.
+    /// MAC address.
     pub mac_address: String,
-    /// Mbit/s.
+    /// Link speed in Mbit/s.
     pub speed: i64,
-    /// Its addresses.
+    /// Addresses of the interface.
     #[serde(with = "go_json")]
     pub addresses: Vec<NodeAddress>,
 }
@@ -264,21 +264,21 @@ pub struct NodeNetwork {
 pub struct NodeAddress {
     /// `ipv4` or `ipv6`.
     pub family: String,
-    /// The host network it belongs to: `default` or a name of the configuration.
+    /// The host network of the address: `default` or a configured name.
     pub alias: String,
     /// The address.
     pub address: String,
-    /// Ports that are not given to tasks.
+    /// Ports withheld from tasks.
     pub reserved_ports: String,
-    /// Its gateway.
+    /// Gateway address.
     pub gateway: String,
 }
 
-/// What is kept from tasks.
+/// Resources withheld from tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeReservedResources {
-    /// Processor.
+    /// CPU.
     pub cpu: NodeReservedCpu,
     /// Memory.
     pub memory: NodeMemory,
@@ -288,39 +288,39 @@ pub struct NodeReservedResources {
     pub networks: NodeReservedNetworks,
 }
 
-/// Processor kept from tasks.
+/// CPU withheld from tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeReservedCpu {
     /// MHz.
     pub cpu_shares: i64,
-    /// Cores.
+    /// Core IDs.
     #[serde(with = "go_json")]
     pub reserved_cpu_cores: Vec<u16>,
 }
 
-/// Ports kept from tasks.
+/// Ports withheld from tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeReservedNetworks {
-    /// `22,80,8000-9000`.
+    /// Ports and ranges, such as `22,80,8000-9000`.
     pub reserved_host_ports: String,
 }
 
-/// A driver on a node.
+/// Status of a driver on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DriverInfo {
-    /// What is known of it.
+    /// Fingerprinted attributes.
     #[serde(with = "go_json")]
     pub attributes: BTreeMap<String, String>,
-    /// Whether it is there.
+    /// Whether the driver is present.
     pub detected: bool,
-    /// Whether it works.
+    /// Whether the driver can run tasks.
     pub healthy: bool,
-    /// A sentence about that.
+    /// Human-readable reason for `healthy`.
     pub health_description: String,
-    /// When that was found.
+    /// Time of the last update.
     #[serde(with = "time::rfc3339")]
     pub update_time: Timestamp,
 }
@@ -329,13 +329,13 @@ pub struct DriverInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostVolumeInfo {
-    /// Its name.
+    /// Volume name.
     pub name: String,
-    /// Where it is.
+    /// Path on the host.
     pub path: String,
-    /// Whether it is not written.
+    /// Whether the volume is read-only.
     pub read_only: bool,
-    /// Set for volumes made by the servers.
+    /// Set for dynamic volumes, which the servers create.
     #[serde(rename = "ID")]
     pub id: String,
 }
@@ -344,74 +344,75 @@ pub struct HostVolumeInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostNetworkInfo {
-    /// Its name.
+    /// Network name.
     pub name: String,
-    /// Addresses in here belong to it.
+    /// Selects the addresses within this subnet.
     #[serde(rename = "CIDR")]
     pub cidr: String,
-    /// Addresses of this interface belong to it.
+    /// Selects the addresses of this interface.
     pub interface: String,
-    /// Ports that are not given to tasks.
+    /// Ports withheld from tasks.
     pub reserved_ports: String,
 }
 
-/// Something that happened to a node.
+/// An entry in a node's event history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeEvent {
-    /// What.
+    /// Human-readable message.
     pub message: String,
-    /// Drain, Driver, Heartbeat, Cluster, Scheduler or Storage; Client where the node itself tells of it.
+    /// `Drain`, `Driver`, `Heartbeat`, `Cluster`, `Scheduler` or `Storage`, or `Client` for events
+    /// that the node reports.
     pub subsystem: String,
-    /// The facts.
+    /// Structured details.
     #[serde(with = "go_json")]
     pub details: BTreeMap<String, String>,
-    /// When.
+    /// Time of the event.
     #[serde(with = "time::rfc3339")]
     pub timestamp: Timestamp,
-    /// When it was recorded.
+    /// Raft index at which the event was recorded.
     pub create_index: Index,
 }
 
 impl NodeEvent {
-    /// An event that gets its time and its index when it is recorded.
+    /// Creates an event. Its time and index are set when it is recorded.
     pub fn new(subsystem: &str, message: &str) -> Self {
         Self { message: message.to_owned(), subsystem: subsystem.to_owned(), ..Self::default() }
     }
 }
 
-/// How a node is drained.
+/// Parameters of an active drain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DrainStrategy {
-    /// How long it may take; negative is at once, 0 is for ever.
+    /// Time limit. A negative value forces the drain immediately, and 0 means no limit.
     pub deadline: Nanos,
-    /// Whether system jobs stay.
+    /// Whether system jobs keep running.
     pub ignore_system_jobs: bool,
-    /// When all that is left is stopped.
+    /// Time at which all remaining allocations are stopped.
     #[serde(with = "time::rfc3339")]
     pub force_deadline: Timestamp,
-    /// When it began.
+    /// Start time.
     #[serde(with = "time::rfc3339")]
     pub started_at: Timestamp,
 }
 
-/// How a node's last drain went.
+/// Outcome of a node's last drain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DrainMetadata {
-    /// When it began.
+    /// Start time.
     #[serde(with = "time::rfc3339")]
     pub started_at: Timestamp,
-    /// When it last changed.
+    /// Time of the last change.
     #[serde(with = "time::rfc3339")]
     pub updated_at: Timestamp,
     /// `draining`, `complete` or `canceled`.
     pub status: String,
-    /// Who asked for it.
+    /// Accessor ID of the token that requested the drain.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
-    /// Why.
+    /// Operator-supplied metadata, such as the reason.
     #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
 }

@@ -1,4 +1,5 @@
-//! ◆ A plan: what a scheduler wants changed, so specific that carrying it out needs no choice.
+//! Scheduler plans and their results. A plan is specific enough that applying it requires no
+//! further decisions. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,36 +12,36 @@ use super::id::{DeploymentId, EvalId, NodeId};
 use super::job::Job;
 use super::{Index, go_json};
 
-/// What a scheduler wants changed.
+/// The changes that a scheduler proposes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Plan {
-    /// The evaluation it answers.
+    /// The evaluation that produced the plan.
     pub eval_id: EvalId,
-    /// Its priority.
+    /// Priority of the evaluation.
     pub priority: i64,
-    /// Whether it is applied whole or not at all.
+    /// Whether the plan is applied atomically.
     pub all_at_once: bool,
-    /// The job as the scheduler saw it; what new allocations run.
+    /// The job version that the scheduler used, and that new allocations run.
     pub job: Option<Arc<Job>>,
-    /// The state it was made from.
+    /// Index of the state snapshot that the plan is based on.
     pub snapshot_index: Index,
-    /// Allocations to stop (or to mark lost or unknown), by node: as they should be afterwards.
+    /// Allocations to stop or to mark lost or unknown, by node, in their resulting state.
     pub node_update: BTreeMap<NodeId, Vec<Allocation>>,
     /// Allocations to place or update in place, by node.
     pub node_allocation: BTreeMap<NodeId, Vec<Allocation>>,
-    /// Allocations that have to go for others, by node.
+    /// Allocations to preempt, by node.
     pub node_preemptions: BTreeMap<NodeId, Vec<Allocation>>,
-    /// A new deployment, or the job's own changed.
+    /// A new or updated deployment.
     pub deployment: Option<Deployment>,
-    /// Deployments that end.
+    /// Status changes of deployments that finish.
     pub deployment_updates: Vec<DeploymentStatusUpdate>,
-    /// What it would do, for people.
+    /// Summary of the changes, for display.
     pub annotations: Option<PlanAnnotations>,
 }
 
 impl Plan {
-    /// Whether it would change nothing.
+    /// Whether the plan changes nothing.
     pub fn is_no_op(&self) -> bool {
         self.node_update.is_empty()
             && self.node_allocation.is_empty()
@@ -50,30 +51,30 @@ impl Plan {
     }
 }
 
-/// What became of a plan.
+/// The outcome of applying a plan.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlanResult {
-    /// The stops that were made, by node.
+    /// Applied stops, by node.
     pub node_update: BTreeMap<NodeId, Vec<Allocation>>,
-    /// The placements that were made, by node.
+    /// Applied placements, by node.
     pub node_allocation: BTreeMap<NodeId, Vec<Allocation>>,
-    /// The preemptions that were made, by node.
+    /// Applied preemptions, by node.
     pub node_preemptions: BTreeMap<NodeId, Vec<Allocation>>,
-    /// The deployment that was made or changed.
+    /// The deployment that was created or updated.
     pub deployment: Option<Deployment>,
-    /// Deployments that ended.
+    /// Applied deployment status changes.
     pub deployment_updates: Vec<DeploymentStatusUpdate>,
-    /// Nodes whose part was refused, each with the reason.
+    /// Nodes whose changes were rejected, with the reason.
     pub rejected_nodes: BTreeMap<NodeId, String>,
-    /// Set when a part was refused: look at the state again from this index on.
+    /// Set after a partial rejection. The scheduler must retry with state at or after this index.
     pub refresh_index: Index,
-    /// Where it was applied.
+    /// Raft index at which the plan was applied.
     pub alloc_index: Index,
 }
 
 impl PlanResult {
-    /// Whether nothing of the plan was refused.
+    /// Whether the plan was applied without rejections.
     pub fn is_full(&self) -> bool {
         self.rejected_nodes.is_empty()
     }
@@ -83,53 +84,53 @@ impl PlanResult {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DeploymentStatusUpdate {
-    /// Which.
+    /// ID of the deployment.
     #[serde(rename = "DeploymentID")]
     pub deployment_id: DeploymentId,
-    /// Its status.
+    /// The new status.
     pub status: DeploymentStatus,
-    /// A sentence about that.
+    /// Human-readable reason for `status`.
     pub status_description: String,
 }
 
-/// What a plan would do, for people.
+/// Summary of a plan's changes, for display.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PlanAnnotations {
-    /// By group.
+    /// Change counts by group.
     #[serde(rename = "DesiredTGUpdates", with = "go_json")]
     pub desired_tg_updates: BTreeMap<String, DesiredUpdates>,
-    /// What would have to go.
+    /// Allocations that would be preempted.
     #[serde(with = "go_json")]
     pub preempted_allocs: Vec<serde_json::Value>,
 }
 
-/// How many allocations of a group a plan touches, and how.
+/// Number of a group's allocations that a plan affects, by kind of change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DesiredUpdates {
-    /// Left alone.
+    /// Unchanged.
     pub ignore: u64,
     /// Placed.
     pub place: u64,
-    /// Moved.
+    /// Migrated.
     pub migrate: u64,
     /// Stopped.
     pub stop: u64,
-    /// Changed where they are.
+    /// Updated in place.
     pub in_place_update: u64,
-    /// Stopped and placed anew.
+    /// Stopped and replaced.
     pub destructive_update: u64,
     /// Placed as canaries.
     pub canary: u64,
-    /// Made to go.
+    /// Preempted.
     pub preemptions: u64,
     /// Marked unknown.
     pub disconnect: u64,
-    /// Known again.
+    /// Reconnected.
     pub reconnect: u64,
-    /// Replaced now.
+    /// Rescheduled immediately.
     pub reschedule_now: u64,
-    /// Replaced later.
+    /// Rescheduled after a delay.
     pub reschedule_later: u64,
 }

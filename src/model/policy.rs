@@ -1,124 +1,125 @@
-//! ◆ How a job's allocations are restarted, rescheduled, updated, migrated and disconnected.
+//! Restart, reschedule, update, migrate, disconnect, periodic and parameterized policies.
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
 use super::time::Nanos;
 
-/// When a task that ended is started again on the same node.
+/// Policy for restarting an exited task on the same node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RestartPolicy {
-    /// Restarts within `interval`.
+    /// Maximum restarts within `interval`.
     pub attempts: i64,
-    /// The window the attempts are counted in.
+    /// Window in which attempts are counted.
     pub interval: Nanos,
-    /// The wait before a restart.
+    /// Delay before a restart.
     pub delay: Nanos,
-    /// `fail` or `delay`: what happens when the attempts are used up.
+    /// Behaviour once the attempts are exhausted: `fail` or `delay`.
     pub mode: String,
-    /// Whether templates are rendered again at a restart.
+    /// Whether templates are re-rendered on restart.
     pub render_templates: bool,
 }
 
-/// When a failed allocation is replaced by another, perhaps elsewhere.
+/// Policy for replacing a failed allocation, possibly on another node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReschedulePolicy {
-    /// Attempts within `interval`, unless unlimited.
+    /// Maximum attempts within `interval`, unless `unlimited` is set.
     pub attempts: i64,
-    /// The window the attempts are counted in.
+    /// Window in which attempts are counted.
     pub interval: Nanos,
-    /// The first wait.
+    /// Initial delay.
     pub delay: Nanos,
     /// `constant`, `exponential` or `fibonacci`.
     pub delay_function: String,
-    /// The longest wait.
+    /// Maximum delay.
     pub max_delay: Nanos,
-    /// Whether attempts are not counted.
+    /// Whether the number of attempts is unlimited.
     pub unlimited: bool,
 }
 
-/// How a change is rolled out.
+/// Strategy for rolling out a job change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UpdateStrategy {
-    /// The wait between batches where no health is watched.
+    /// Delay between batches when health is not tracked.
     pub stagger: Nanos,
-    /// Allocations changed at once; 0 means all, without a deployment.
+    /// Number of allocations updated at once. 0 updates all of them, without a deployment.
     pub max_parallel: i64,
     /// `checks`, `task_states` or `manual`.
     pub health_check: String,
-    /// How long an allocation must be healthy to count.
+    /// Time that an allocation must stay healthy before it is marked healthy.
     pub min_healthy_time: Nanos,
-    /// When an allocation that is not healthy counts as unhealthy.
+    /// Time after which an allocation that is not yet healthy is marked unhealthy.
     pub healthy_deadline: Nanos,
-    /// When a deployment without progress fails.
+    /// Time without progress after which the deployment fails.
     pub progress_deadline: Nanos,
-    /// Whether a failed deployment goes back to the last stable version.
+    /// Whether a failed deployment reverts to the last stable version.
     pub auto_revert: bool,
-    /// Whether healthy canaries are promoted without being asked.
+    /// Whether healthy canaries are promoted automatically.
     pub auto_promote: bool,
-    /// New allocations placed beside the old ones first.
+    /// Number of canaries to place alongside the old allocations first.
     pub canary: i64,
 }
 
-/// How allocations leave a node that is drained.
+/// Strategy for migrating allocations off a draining node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MigrateStrategy {
-    /// Allocations moved at once.
+    /// Number of allocations migrated at once.
     pub max_parallel: i64,
     /// `checks` or `task_states`.
     pub health_check: String,
-    /// How long a replacement must be healthy to count.
+    /// Time that a replacement must stay healthy before it is marked healthy.
     pub min_healthy_time: Nanos,
-    /// When a replacement that is not healthy is given up.
+    /// Time after which a replacement that is not yet healthy is marked unhealthy.
     pub healthy_deadline: Nanos,
 }
 
-/// What happens when the node of an allocation is not heard of.
+/// Behaviour when an allocation's node disconnects.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DisconnectStrategy {
-    /// How long the allocation is "unknown" before it is lost.
+    /// Time that the allocation stays `unknown` before it is lost.
     pub lost_after: Nanos,
-    /// When the node stops the allocation by itself.
+    /// Time without server contact after which the node stops the allocation.
     pub stop_on_client_after: Option<Nanos>,
-    /// Whether a replacement is started meanwhile.
+    /// Whether a replacement starts while the node is disconnected.
     pub replace: Option<bool>,
-    /// Which of the two stays when the node comes back.
+    /// Selects the allocation to keep when the node reconnects.
     pub reconcile: String,
 }
 
-/// When a batch job is launched.
+/// Launch schedule of a batch job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PeriodicConfig {
-    /// Whether it is launched at all.
+    /// Whether launches are enabled.
     pub enabled: bool,
-    /// One cron expression (older form).
+    /// A single cron expression (legacy form).
     pub spec: String,
-    /// Cron expressions; the earliest next launch counts.
+    /// Cron expressions. The earliest next launch applies.
     #[serde(deserialize_with = "super::go_json::deserialize")]
     pub specs: Vec<String>,
     /// Always `cron`.
     pub spec_type: String,
-    /// Whether a launch waits for the last one to end.
+    /// Whether a launch waits for the previous one to finish.
     pub prohibit_overlap: bool,
     /// An IANA time zone.
     pub time_zone: String,
 }
 
-/// A job that is a template for dispatched ones.
+/// Inputs that a parameterized job accepts on dispatch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ParameterizedJobConfig {
     /// `optional`, `required` or `forbidden`.
     pub payload: String,
-    /// Keys a dispatch must give.
+    /// Metadata keys that a dispatch must set.
     #[serde(with = "super::go_json")]
     pub meta_required: Vec<String>,
-    /// Keys a dispatch may give.
+    /// Metadata keys that a dispatch may set.
     #[serde(with = "super::go_json")]
     pub meta_optional: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! ◆ What a task asks for and what an allocation was given.
+//! Requested and allocated resources. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ use super::go_json;
 use super::network::{NetworkResource, Port};
 use super::task::Lifecycle;
 
-/// What a task asks for.
+/// Resources that a task requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Resources {
-    /// MHz; 0 when whole cores are asked for.
+    /// CPU in MHz, or 0 if `cores` is set.
     #[serde(rename = "CPU")]
     pub cpu: i64,
-    /// Whole cores.
+    /// Number of exclusive cores.
     pub cores: i64,
-    /// MiB that are reserved, and the limit unless `memory_max` is set.
+    /// Reserved memory in MiB. Also the hard limit unless `memory_max` is set.
     #[serde(rename = "MemoryMB")]
     pub memory_mb: i64,
-    /// MiB that may be used when there is room; 0 for none, −1 for no limit.
+    /// Oversubscription limit in MiB: 0 for no oversubscription, -1 for unlimited.
     #[serde(rename = "MemoryMaxMB")]
     pub memory_max_mb: i64,
     /// Legacy, always 0.
     #[serde(rename = "DiskMB")]
     pub disk_mb: i64,
-    /// MiB of the task's secrets directory; 0 means 1.
+    /// Size of the task's secrets directory in MiB. 0 means 1.
     #[serde(rename = "SecretsMB")]
     pub secrets_mb: i64,
     /// Legacy.
@@ -50,28 +50,28 @@ pub struct Resources {
 pub struct Numa {
     /// `none`, `prefer` or `require`.
     pub affinity: String,
-    /// Devices that must be near.
+    /// Devices that must be on the same NUMA node.
     #[serde(with = "go_json")]
     pub devices: Vec<String>,
 }
 
-/// Devices a task asks for.
+/// Devices that a task requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RequestedDevice {
-    /// Type, `vendor/type` or `vendor/type/name`.
+    /// `type`, `vendor/type` or `vendor/type/name`.
     pub name: String,
-    /// How many.
+    /// Number of devices.
     pub count: u64,
-    /// Conditions on the device.
+    /// Constraints on the device.
     #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
-    /// Wishes about the device.
+    /// Affinities for the device.
     #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
 }
 
-/// What an allocation was given on its node.
+/// Resources assigned to an allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedResources {
@@ -81,15 +81,15 @@ pub struct AllocatedResources {
     /// Lifecycle of each task; `null` for main tasks.
     #[serde(with = "go_json")]
     pub task_lifecycles: BTreeMap<String, Option<Lifecycle>>,
-    /// What the tasks share.
+    /// Resources shared by all tasks.
     pub shared: AllocatedSharedResources,
 }
 
-/// What one task was given.
+/// Resources assigned to one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedTaskResources {
-    /// Processor.
+    /// CPU.
     pub cpu: AllocatedCpu,
     /// Memory.
     pub memory: AllocatedMemory,
@@ -101,13 +101,13 @@ pub struct AllocatedTaskResources {
     pub devices: Vec<AllocatedDevice>,
 }
 
-/// Processor time and cores.
+/// Assigned CPU shares and cores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedCpu {
     /// MHz.
     pub cpu_shares: i64,
-    /// Ids of cores that are the task's own.
+    /// IDs of the task's exclusive cores.
     #[serde(with = "go_json")]
     pub reserved_cores: Vec<u16>,
 }
@@ -116,15 +116,15 @@ pub struct AllocatedCpu {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedMemory {
-    /// Reserved.
+    /// The reservation.
     #[serde(rename = "MemoryMB")]
     pub memory_mb: i64,
-    /// The limit when it is more than the reservation, else 0.
+    /// The hard limit if it exceeds the reservation, otherwise 0.
     #[serde(rename = "MemoryMaxMB")]
     pub memory_max_mb: i64,
 }
 
-/// Devices a task was given.
+/// Devices assigned to a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedDevice {
@@ -135,19 +135,19 @@ pub struct AllocatedDevice {
     pub kind: String,
     /// Model.
     pub name: String,
-    /// Instances.
+    /// Instance IDs.
     #[serde(rename = "DeviceIDs", with = "go_json")]
     pub device_ids: Vec<String>,
 }
 
-/// What an allocation's tasks share.
+/// Resources shared by an allocation's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedSharedResources {
-    /// Group networks, with the ports that were chosen.
+    /// Group networks, with their assigned ports.
     #[serde(with = "go_json")]
     pub networks: Vec<NetworkResource>,
-    /// MiB of ephemeral disk.
+    /// Ephemeral disk in MiB.
     #[serde(rename = "DiskMB")]
     pub disk_mb: i64,
     /// Every port of the group, with its host address.
@@ -155,26 +155,26 @@ pub struct AllocatedSharedResources {
     pub ports: Vec<AllocatedPort>,
 }
 
-/// A port of an allocation on its node.
+/// A port assigned to an allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocatedPort {
-    /// Its label in the job.
+    /// The port's label in the job.
     pub label: String,
     /// The port on the host.
     pub value: u16,
-    /// The port inside the allocation; 0 when it is the same.
+    /// The port inside the allocation, or 0 if it equals `value`.
     #[serde(skip_serializing_if = "is_zero")]
     pub to: u16,
-    /// The host's address it is published on.
+    /// The host address that the port is published on.
     #[serde(rename = "HostIP")]
     pub host_ip: String,
-    /// Whether others may have it too.
+    /// Whether other allocations may share the port.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_collision: bool,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(port: &u16) -> bool {
     *port == 0
 }

@@ -1,37 +1,40 @@
-//! ◆ Root keys: what variables are sealed with. The servers agree on them, and keep each sealed itself.
+//! Root keys, which encrypt variables. They are replicated through Raft and stored encrypted.
 //!
 //! ```text
-//! prepublished ──its time comes──▶ active ──another takes over──▶ inactive ──remove──▶ gone
-//!                                    │                              │  ▲
-//!                                    └──another takes over in full──┤  │ nothing is sealed with it any more
-//!                                                                   ▼  │
-//!                                                                 rekeying
+//! prepublished ──publish time──▶ active ──rotation──▶ inactive ──remove──▶ deleted
+//!                                  │                    │  ▲
+//!                                  └───full rotation────┤  │ all its variables re-encrypted
+//!                                                       ▼  │
+//!                                                     rekeying
 //! ```
 //!
-//! From the first key on exactly one is active. What one that is rekeying has sealed is sealed again with the active one.
+//! Once the first key exists, exactly one key is active. Variables encrypted with a rekeying key
+//! are re-encrypted with the active key.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
 use super::variable::Sealed;
 use super::{Index, KeyId, Timestamp};
 
-/// What a root key is good for.
+/// Lifecycle state of a root key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RootKeyState {
-    /// It seals.
+    /// Encrypts new data.
     Active,
-    /// It only opens.
+    /// Only decrypts.
     #[default]
     Inactive,
-    /// It only opens, and what it has sealed is being sealed again.
+    /// Only decrypts, while its variables are being re-encrypted.
     Rekeying,
-    /// It will be the active one.
+    /// Becomes active at its publish time.
     Prepublished,
 }
 
 impl RootKeyState {
-    /// What becomes of a key when another becomes active.
+    /// Returns the state after another key becomes active.
     #[must_use]
     pub fn after_rotation(self) -> Self {
         match self {
@@ -41,7 +44,7 @@ impl RootKeyState {
         }
     }
 
-    /// The same, when nothing shall stay sealed with it.
+    /// Returns the state after a full rotation, which re-encrypts all variables.
     #[must_use]
     pub fn after_full_rotation(self) -> Self {
         match self {
@@ -51,16 +54,16 @@ impl RootKeyState {
     }
 }
 
-/// How a new root key takes over.
+/// Activation mode of a new root key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rotation {
-    /// At once, if none is active yet; otherwise it is forgotten.
+    /// Activate if there is no active key yet, otherwise discard the key.
     First,
-    /// At once. What others have sealed stays as it is.
+    /// Activate now. Existing variables keep their keys.
     Now,
-    /// At once, and what others have sealed is sealed again with it.
+    /// Activate now and re-encrypt existing variables.
     Full,
-    /// At that time.
+    /// Activate at this time.
     Prepublish(Timestamp),
 }
 
@@ -68,19 +71,19 @@ pub enum Rotation {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RootKey {
-    /// Its id.
+    /// UUID.
     #[serde(rename = "KeyID")]
     pub id: KeyId,
-    /// What it is good for.
+    /// Lifecycle state.
     pub state: RootKeyState,
-    /// When it was made.
+    /// Creation time.
     pub create_time: Timestamp,
-    /// When it becomes active, if it was made to wait.
+    /// Activation time of a prepublished key.
     pub publish_time: Timestamp,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
-    /// The key itself.
+    /// The key material, encrypted with the key-encryption key.
     pub sealed: Sealed,
 }

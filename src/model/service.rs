@@ -1,4 +1,4 @@
-//! ◆ Services a group or task offers, and how their health is checked.
+//! Service definitions, health checks and catalog entries. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use super::task::WorkloadIdentity;
 use super::time::Nanos;
 use super::{Index, go_json};
 
-/// A service.
+/// A `service` block.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Service {
-    /// Its name in the catalogue.
+    /// Name in the catalog.
     pub name: String,
-    /// The task that offers it; empty for the group.
+    /// The task that provides the service, or empty for a group service.
     pub task_name: String,
     /// A port label or number.
     pub port_label: String,
-    /// Which address is published.
+    /// Selects the address to advertise.
     pub address_mode: String,
-    /// An address of the user's own.
+    /// A custom address to advertise.
     pub address: String,
-    /// Consul.
+    /// Consul only.
     pub enable_tag_override: bool,
     /// Tags.
     #[serde(with = "go_json")]
@@ -33,33 +33,33 @@ pub struct Service {
     /// Tags while the allocation is a canary.
     #[serde(with = "go_json")]
     pub canary_tags: Vec<String>,
-    /// Checks.
+    /// Health checks.
     #[serde(with = "go_json")]
     pub checks: Vec<ServiceCheck>,
-    /// Consul; kept as given.
+    /// Consul only. Stored as submitted.
     pub connect: Option<Value>,
-    /// Consul.
+    /// Consul only.
     #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
-    /// Consul.
+    /// Consul only.
     #[serde(with = "go_json")]
     pub canary_meta: BTreeMap<String, String>,
-    /// Consul.
+    /// Consul only.
     #[serde(with = "go_json")]
     pub tagged_addresses: BTreeMap<String, String>,
-    /// Its namespace in the catalogue.
+    /// Namespace in the catalog.
     pub namespace: String,
-    /// How an update treats its checks.
+    /// Treatment of the service's checks during a deployment.
     pub on_update: String,
-    /// `nomad` for the catalogue that is built in, or `consul`.
+    /// `nomad` for the built-in catalog, or `consul`.
     pub provider: String,
-    /// Consul.
+    /// Consul only.
     pub cluster: String,
-    /// Consul.
+    /// Consul only.
     pub kind: String,
-    /// Consul.
+    /// Consul only.
     pub identity: Option<WorkloadIdentity>,
-    /// Consul.
+    /// Consul only.
     pub weights: Option<Weights>,
 }
 
@@ -67,47 +67,47 @@ pub struct Service {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Weights {
-    /// When passing.
+    /// Weight while passing.
     pub passing: i64,
-    /// When warning.
+    /// Weight while in warning state.
     pub warning: i64,
 }
 
-/// How a service's health is checked.
+/// A service's `check` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "Nomad's check has these flags")]
 pub struct ServiceCheck {
-    /// Its name.
+    /// Check name.
     pub name: String,
     /// `tcp`, `http`, `script` or `grpc`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// The script.
+    /// Command of a script check.
     pub command: String,
-    /// Its arguments.
+    /// Arguments of the command.
     #[serde(with = "go_json")]
     pub args: Vec<String>,
     /// The HTTP path.
     pub path: String,
     /// `http` or `https`.
     pub protocol: String,
-    /// The port, when it is not the service's.
+    /// Overrides the service's port.
     pub port_label: String,
-    /// Consul.
+    /// Consul only.
     pub expose: bool,
-    /// Which address is asked.
+    /// Selects the address to probe.
     pub address_mode: String,
-    /// The wait between checks.
+    /// Time between probes.
     pub interval: Nanos,
-    /// How long one may take.
+    /// Timeout of one probe.
     pub timeout: Nanos,
-    /// The status before the first.
+    /// Status before the first result.
     pub initial_status: String,
-    /// The name TLS expects.
+    /// Server name for TLS verification.
     #[serde(rename = "TLSServerName")]
     pub tls_server_name: String,
-    /// Whether TLS is not verified.
+    /// Whether TLS verification is skipped.
     #[serde(rename = "TLSSkipVerify")]
     pub tls_skip_verify: bool,
     /// The HTTP method.
@@ -115,7 +115,7 @@ pub struct ServiceCheck {
     /// HTTP headers.
     #[serde(with = "go_json")]
     pub header: BTreeMap<String, Vec<String>>,
-    /// When a failing check restarts the task.
+    /// Policy for restarting the task when the check fails.
     pub check_restart: Option<CheckRestart>,
     /// The gRPC service.
     #[serde(rename = "GRPCService")]
@@ -123,49 +123,49 @@ pub struct ServiceCheck {
     /// Whether gRPC uses TLS.
     #[serde(rename = "GRPCUseTLS")]
     pub grpc_use_tls: bool,
-    /// The task that runs a script.
+    /// The task in which a script check runs.
     pub task_name: String,
-    /// Successes in a row before it passes.
+    /// Consecutive successes required to pass.
     pub success_before_passing: i64,
-    /// Failures in a row before it is critical.
+    /// Consecutive failures required to become critical.
     pub failures_before_critical: i64,
-    /// Failures in a row before it warns.
+    /// Consecutive failures required to enter the warning state.
     pub failures_before_warning: i64,
     /// The HTTP body.
     pub body: String,
-    /// How an update treats it.
+    /// Treatment of the check during a deployment.
     pub on_update: String,
-    /// For people.
+    /// Free-form notes.
     pub notes: String,
 }
 
-/// When a failing check restarts the task.
+/// Policy for restarting a task whose check fails.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CheckRestart {
-    /// Failures in a row.
+    /// Consecutive failures that trigger a restart.
     pub limit: i64,
-    /// How long after a start they are not counted.
+    /// Time after a start during which failures are ignored.
     pub grace: Nanos,
-    /// Whether warnings do not count.
+    /// Whether warnings count as healthy.
     pub ignore_warnings: bool,
 }
 
-/// How a check is, and a service by its checks. Nomad's words.
+/// Status of a check, or of a service according to its checks. The names are Nomad's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CheckStatus {
-    /// Nobody knows yet.
+    /// No result yet.
     Pending,
-    /// It is well, or nothing is checked.
+    /// Passing, or there are no checks.
     #[default]
     Success,
-    /// It is not.
+    /// Failing.
     Failure,
 }
 
-/// A service that an allocation offers, as its node tells it. It is a part of the allocation, so that the catalogue
-/// never has what does not run.
+/// A service instance, as reported by the allocation's node. Stored inside the allocation, so that
+/// the catalog cannot outlive it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Registration {
@@ -174,27 +174,28 @@ pub struct Registration {
     pub id: String,
     /// The service's name.
     pub name: String,
-    /// Its tags.
+    /// Service tags.
     pub tags: Vec<String>,
-    /// Where it is reached.
+    /// Advertised address.
     pub address: String,
-    /// Its port; 0 for none.
+    /// Advertised port, or 0 for none.
     pub port: u16,
-    /// Its node's.
+    /// Datacenter of the node.
     pub datacenter: String,
-    /// The task that offers it; empty for the group.
+    /// The task that provides the service, or empty for a group service.
     pub task: String,
-    /// By its checks.
+    /// Aggregate status of the checks.
     pub status: CheckStatus,
-    /// Whether a person took it out of the catalogue. It comes back when it is offered anew.
+    /// Whether an operator deleted the entry from the catalog. Cleared when the service registers
+    /// again.
     pub withdrawn: bool,
-    /// When it was first told.
+    /// Raft index of the first registration.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
-/// An entry of the catalogue, with what it is an entry of.
+/// A catalog entry, with the IDs of its allocation, job and node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceRegistration {
@@ -203,37 +204,38 @@ pub struct ServiceRegistration {
     pub id: String,
     /// The service's name.
     pub service_name: String,
-    /// The job's namespace.
+    /// Namespace of the job.
     pub namespace: String,
-    /// The node it is on.
+    /// ID of the node.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// The node's datacenter.
+    /// Datacenter of the node.
     pub datacenter: String,
-    /// Its job.
+    /// ID of the job.
     #[serde(rename = "JobID")]
     pub job_id: String,
-    /// Its allocation.
+    /// ID of the allocation.
     #[serde(rename = "AllocID")]
     pub alloc_id: AllocId,
-    /// Its tags.
+    /// Service tags.
     pub tags: Vec<String>,
-    /// Where it is reached.
+    /// Advertised address.
     pub address: String,
-    /// Its port; 0 for none.
+    /// Advertised port, or 0 for none.
     pub port: u16,
-    /// When it was first told.
+    /// Raft index of the first registration.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
-    /// By its checks. Nomad: the API does not show it.
+    /// Aggregate status of the checks. Not serialized, because Nomad's API has no such field.
     #[serde(skip)]
     pub status: CheckStatus,
 }
 
 impl ServiceRegistration {
-    /// How early it is chosen for a key, the smallest first: rendezvous hashing, so a key keeps its instances when others go.
-    /// Over the same bytes as Nomad's servers, so that all choose the same.
+    /// Returns the rendezvous hash of this instance for `key`; the smallest is selected first. A
+    /// key keeps its instances when others are removed. The input bytes are the same as Nomad's, so
+    /// both select the same instances.
     pub fn priority(&self, key: &[u8]) -> [u8; 32] {
         let mut hash = Sha256::new_with_prefix(u64::from(self.port).to_be_bytes());
         let alloc = self.alloc_id.as_str();
@@ -247,36 +249,36 @@ impl ServiceRegistration {
     }
 }
 
-/// How a check of an allocation is, as people ask its node.
+/// The latest result of an allocation's check, as returned by the node's API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AllocCheck {
     /// Unique in the cluster.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its name.
+    /// Check name.
     pub check: String,
     /// The allocation's name.
     pub group: String,
-    /// `healthiness`, or `readiness` when deployments do not look at it.
+    /// `healthiness`, or `readiness` if deployments ignore the check.
     pub mode: String,
-    /// What the last answer said.
+    /// Output of the last probe.
     pub output: String,
     /// The service's name.
     pub service: String,
-    /// The task that offers the service; empty for the group.
+    /// The task that provides the service, or empty for a group service.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub task: String,
-    /// What is known.
+    /// Current status.
     pub status: CheckStatus,
-    /// The status of an HTTP answer or the exit code of a script.
+    /// HTTP status, or exit code of a script.
     #[serde(skip_serializing_if = "is_zero")]
     pub status_code: u16,
-    /// When the last answer came, in seconds.
+    /// Time of the last probe, in Unix seconds.
     pub timestamp: i64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(code: &u16) -> bool {
     *code == 0
 }

@@ -1,7 +1,9 @@
-//! ◆ The state in a file, to be restored on this server or another.
+//! Snapshot file format, for restoring the state on this or another server.
 //!
-//! A manifest, then every row. What opens the keys that variables are sealed with is never in it in clear: see
-//! [`SealedKeyring`].
+//! A snapshot is a manifest followed by every row. It never contains the key-encryption key in
+//! plaintext (see [`SealedKeyring`]).
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use serde_json::value::RawValue;
 
 use super::{Index, KeyId, Timestamp};
 
-/// A row as text: its table, its key and its JSON. Written as an array of the three.
+/// A serialized row, written as the array `[table, key, JSON]`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StoredRow(pub String, pub String, pub Box<RawValue>);
 
@@ -20,62 +22,62 @@ impl PartialEq for StoredRow {
     }
 }
 
-/// What a snapshot says of itself.
+/// Metadata at the start of a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Manifest {
-    /// The version of its layout; 0 is none of ours.
+    /// Format version. 0 means that the file is not a stead snapshot.
     pub format: u32,
-    /// The version of the binary that wrote it.
+    /// Version of the binary that wrote the snapshot.
     pub version: String,
-    /// When it was written.
+    /// Creation time.
     pub created: Timestamp,
-    /// The cluster whose state it is; empty when that had no identity yet.
+    /// ID of the source cluster, or empty if it had none yet.
     #[serde(rename = "ClusterID")]
     pub cluster_id: String,
-    /// The state's index.
+    /// Raft index of the state.
     pub index: Index,
-    /// The term of the cluster's leader then.
+    /// Raft term at that index.
     pub term: u64,
-    /// What there is of each table.
+    /// Sizes by table name.
     pub tables: BTreeMap<String, TableSize>,
     /// The SHA-256 of all rows, in hex.
     pub checksum: String,
-    /// What opens its root keys.
+    /// The key that decrypts the snapshot's root keys.
     pub keyring: SealedKeyring,
 }
 
-/// How much a snapshot holds of a table.
+/// Size of one table in a snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TableSize {
-    /// Rows.
+    /// Number of rows.
     pub rows: u64,
-    /// Bytes of them.
+    /// Total size in bytes.
     pub bytes: u64,
 }
 
-/// The key-encryption key of the server that wrote a snapshot: its id, and, when a passphrase was given, the key itself,
-/// sealed under that.
+/// The key-encryption key of the server that wrote a snapshot. Holds only its ID unless a
+/// passphrase was supplied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SealedKeyring {
-    /// Its id.
+    /// Fingerprint of the key.
     #[serde(rename = "KeyID")]
     pub key_id: KeyId,
-    /// The key.
+    /// The key, encrypted with the passphrase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub under_passphrase: Option<UnderPassphrase>,
 }
 
-/// Something that opens with a passphrase: AES-256-GCM with a key that PBKDF2 (HMAC-SHA256) makes of it.
+/// A key encrypted with AES-256-GCM under a key derived from a passphrase by PBKDF2-HMAC-SHA256.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UnderPassphrase {
-    /// Base64.
+    /// Base64-encoded salt.
     pub salt: String,
-    /// How often the passphrase is hashed.
+    /// PBKDF2 iteration count.
     pub iterations: u32,
-    /// What was sealed, as base64.
+    /// Base64-encoded ciphertext.
     pub data: String,
 }

@@ -1,9 +1,12 @@
-//! ◆ Rows and commands as short JSON: what is nothing (`null`, `""`, `0`, `false`, `[]`, `{}`) is left out where reading it
-//! back gives the same.
+//! JSON serializer for rows and commands that omits zero values (`null`, `""`, `0`, `false`, `[]`,
+//! `{}`) where the result deserializes identically.
 //!
-//! Nomad's nouns have many fields, of which most say nothing. The log and the tables are written with every command, so
-//! their length is time. Left out are only fields of the structs in [`SPARSE`]: a field that is missing is read as that of the
-//! struct's default, and theirs are nothing, too. Values in maps and lists always stay.
+//! Most fields of Nomad's types are zero, and every command writes to the log and the tables, so
+//! shorter JSON makes writes faster. Only fields of the structs in [`SPARSE`] are omitted: a
+//! missing field takes the struct's default, and the defaults of those structs are zero values. Map
+//! and list elements are never omitted.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::sync::LazyLock;
 
@@ -15,7 +18,7 @@ use serde_json::Error;
 
 use super::hash::HashSet;
 
-/// Structs of which a field that is nothing is the same as one that is missing. Sorted.
+/// Structs in which a zero field is equivalent to a missing one. Sorted.
 const SPARSE: [&str; 90] = [
     "AclRole",
     "AclToken",
@@ -111,28 +114,30 @@ const SPARSE: [&str; 90] = [
 
 static SPARSE_SET: LazyLock<HashSet<&str>> = LazyLock::new(|| SPARSE.into_iter().collect());
 
-/// A value as short JSON.
+/// Serializes `value` as sparse JSON.
 pub fn text<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
-    // Less than 1 KiB: for more, glibc's malloc first merges all its small free blocks.
+    // Stay below 1 KiB: for larger requests, glibc's malloc first consolidates all its small free
+    // blocks.
     let mut writer = Writer { out: String::with_capacity(960), name: None };
     match value.serialize(&mut writer) {
         Ok(_) => Ok(writer.out),
-        // Such as JSON within, which only `serde_json` may take as it is.
+        // For example embedded raw JSON, which only `serde_json` can write.
         Err(_) => serde_json::to_string(value),
     }
 }
 
 struct Writer {
     out: String,
-    /// Whether a field that may be left out is the first, and its name: written only once its value turns out to be something.
+    /// Whether the pending optional field is the first, and its name. The name is written only once
+    /// the value turns out to be non-zero.
     name: Option<(bool, &'static str)>,
 }
 
-/// Whether the value is nothing.
+/// `Ok(true)` if the value was a zero value.
 type Outcome = Result<bool, Error>;
 
 impl Writer {
-    /// Writes the name that waits for its value.
+    /// Writes the pending field name, if any.
     fn begin(&mut self) {
         if let Some((is_first, name)) = self.name.take() {
             if !is_first {
@@ -144,14 +149,14 @@ impl Writer {
         }
     }
 
-    /// Writes a value, or its beginning; returns its [`Outcome`].
+    /// Writes a non-zero value or its opening. Always returns `false`.
     fn something(&mut self, text: &str) -> bool {
         self.begin();
         self.out.push_str(text);
         false
     }
 
-    /// Writes a value that is nothing unless its field may be left out; returns its [`Outcome`].
+    /// Writes a zero value unless its field may be omitted. Always returns `true`.
     fn nothing(&mut self, text: &str) -> bool {
         if self.name.take().is_none() {
             self.out.push_str(text);
@@ -166,7 +171,7 @@ impl Writer {
             self.out.push_str(text);
             self.out.push('"');
         } else {
-            // A text always has a text.
+            // Serializing a string cannot fail.
             self.out.push_str(&serde_json::to_string(text).unwrap_or_default());
         }
     }
@@ -184,10 +189,10 @@ impl Writer {
     }
 }
 
-/// Whether nothing in it has to be escaped (RFC 8259, section 7).
+/// Whether `text` needs no escaping (RFC 8259, section 7).
 #[expect(
     clippy::needless_bitwise_bool,
-    reason = "without branches a chunk is looked at in one step"
+    reason = "branch-free code lets the compiler vectorize each chunk"
 )]
 fn is_plain(text: &str) -> bool {
     let plain = |all: bool, byte: &u8| all & (*byte >= b' ') & (*byte != b'"') & (*byte != b'\\');
@@ -256,7 +261,7 @@ impl<'w> Serializer for &'w mut Writer {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Outcome {
-        // An empty text is another thing than none.
+        // `Some("")` must stay distinct from `None`.
         self.begin();
         value.serialize(self).map(|_| false)
     }
@@ -324,7 +329,7 @@ impl<'w> Serializer for &'w mut Writer {
 
     fn serialize_struct(self, name: &'static str, _: usize) -> Result<Parts<'w>, Error> {
         if name.starts_with('$') {
-            return Err(Error::custom("only its own library knows how it is written"));
+            return Err(Error::custom("private serde_json types are not supported"));
         }
         let is_sparse = SPARSE_SET.contains(name);
         Ok(self.parts("{", "}", if is_sparse { Sparse::Yes } else { Sparse::No }))
@@ -342,14 +347,14 @@ impl<'w> Serializer for &'w mut Writer {
     }
 }
 
-/// Whether fields that are nothing are left out.
+/// Whether zero fields are omitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sparse {
     Yes,
     No,
 }
 
-/// A list or an object that is being written.
+/// A list or object in progress.
 struct Parts<'w> {
     writer: &'w mut Writer,
     close: &'static str,
@@ -372,7 +377,8 @@ impl Parts<'_> {
         Ok(())
     }
 
-    /// Returns where it begins. Apart from [`Parts::field`], which is compiled for each type.
+    /// Returns the field's start offset. Separate from [`Parts::field`], which is monomorphized for
+    /// each type.
     fn open_field(&mut self, key: &'static str) -> usize {
         let before = self.writer.out.len();
         self.writer.name = Some((self.is_empty, key));
@@ -384,22 +390,22 @@ impl Parts<'_> {
 
     fn close_field(&mut self, before: usize, is_nothing: bool) {
         if is_nothing && self.sparse == Sparse::Yes {
-            // That a list or an object is empty shows at its end.
+            // A list or object is only known to be empty after it has been written.
             self.writer.out.truncate(before);
         } else {
             self.is_empty = false;
         }
     }
 
-    /// Returns whether all of it is nothing.
+    /// Returns whether the list or object was empty.
     fn close(self) -> bool {
         self.writer.out.push_str(self.close);
-        // A variant says something by its name alone.
+        // An enum variant is never a zero value: its name carries information.
         self.is_empty && self.close.len() == 1
     }
 }
 
-/// What serde wants said once for each kind of list.
+/// Implements serde's sequence traits.
 macro_rules! lists {
     ($($kind:ident::$method:ident),* $(,)?) => {
         $(impl $kind for Parts<'_> {
@@ -424,7 +430,7 @@ lists! {
     SerializeTupleVariant::serialize_field,
 }
 
-/// The same for objects with fields.
+/// Implements serde's struct traits.
 macro_rules! objects {
     ($($kind:ident),*) => {
         $(impl $kind for Parts<'_> {
@@ -464,7 +470,7 @@ impl SerializeMap for Parts<'_> {
                 self.writer.out.push('"');
                 Ok(())
             }
-            _ => Err(Error::custom("a key must be a text")),
+            _ => Err(Error::custom("key must be a string")),
         }
     }
 
@@ -490,7 +496,7 @@ mod tests {
     use crate as model;
     use crate::Job;
 
-    /// What is left of the default of each.
+    /// Pairs each type's name with the sparse JSON of its default.
     macro_rules! defaults {
         ($($kind:ty),* $(,)?) => {
             [$((stringify!($kind), text(&<$kind>::default()).unwrap())),*]
@@ -498,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::too_many_lines, reason = "a table: one line for each")]
+    #[expect(clippy::too_many_lines, reason = "a table with one line per type")]
     fn what_is_left_out_is_nothing_by_default() {
         let all = defaults![
             model::acl::AclRole,
@@ -594,7 +600,7 @@ mod tests {
         ];
         let names = all.iter().map(|(path, _)| path.rsplit("::").next().unwrap().trim());
         assert_eq!(names.collect::<Vec<_>>(), SPARSE);
-        // What remains is never nothing: states and times.
+        // Only statuses and timestamps remain, and they are never zero values.
         let left = all.iter().filter(|(_, left)| left != "{}");
         let left: Vec<String> = left.map(|(path, left)| format!("{path} {left}")).collect();
         let never = "0001-01-01T00:00:00Z";
@@ -620,7 +626,7 @@ mod tests {
         assert_eq!(left, wanted);
     }
 
-    /// Every kind of thing that can be written.
+    /// Covers every serde data type.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Shape {
         Unit,
@@ -658,7 +664,7 @@ mod tests {
         ];
         let written = text(&all).unwrap();
         assert_eq!(serde_json::from_str::<Vec<Shape>>(&written).unwrap(), all, "{written}");
-        // Outside of the nouns nothing is left out.
+        // Nothing is omitted outside the `SPARSE` structs.
         let plain =
             json!({ "a": null, "b": [0, "", {}], "c": { "": false }, "d": u64::MAX, "e": 0.1 });
         assert_eq!(text(&plain).unwrap(), plain.to_string());

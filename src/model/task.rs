@@ -1,4 +1,4 @@
-//! ◆ A task: one thing that a driver runs.
+//! Tasks and their nested blocks. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -14,27 +14,27 @@ use super::service::Service;
 use super::time::Nanos;
 use super::volume::VolumeMount;
 
-/// The drivers that are built in. The second is another name of the first, which Nomad's jobs have.
+/// The built-in drivers. `docker` is an alias of `container` for Nomad jobs.
 pub const DRIVERS: [&str; 5] = ["container", "docker", "exec", "raw_exec", "mock_driver"];
 
-/// One thing that a driver runs.
+/// A workload that a driver runs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Task {
-    /// Its name, unique in the group.
+    /// Name, unique within the group.
     pub name: String,
-    /// The driver that runs it.
+    /// Driver name.
     pub driver: String,
-    /// Who it runs as; empty for the driver's choice.
+    /// The user to run as, or empty for the driver's default.
     pub user: String,
-    /// When in the life of the group it runs; none for main tasks.
+    /// Lifecycle hook. `None` for main tasks.
     pub lifecycle: Option<Lifecycle>,
-    /// For the driver, in its own words.
+    /// Driver-specific configuration.
     pub config: Option<Map<String, Value>>,
-    /// Conditions.
+    /// Placement constraints.
     #[serde(with = "go_json")]
     pub constraints: Vec<Constraint>,
-    /// Wishes.
+    /// Placement preferences.
     #[serde(with = "go_json")]
     pub affinities: Vec<Affinity>,
     /// Environment, before interpolation.
@@ -43,69 +43,69 @@ pub struct Task {
     /// Services of the task.
     #[serde(with = "go_json")]
     pub services: Vec<Service>,
-    /// What it asks for.
+    /// Requested resources.
     pub resources: Resources,
-    /// When it is started again.
+    /// Restart policy.
     pub restart_policy: RestartPolicy,
-    /// Free-form metadata, over the group's.
+    /// Free-form metadata. Overrides the group's.
     #[serde(with = "go_json")]
     pub meta: BTreeMap<String, String>,
-    /// How long it has between the kill signal and SIGKILL.
+    /// Grace period between the kill signal and SIGKILL.
     pub kill_timeout: Nanos,
-    /// How its output is kept.
+    /// Log rotation settings.
     pub log_config: LogConfig,
-    /// What is downloaded first.
+    /// Artifacts to download before the task starts.
     #[serde(with = "go_json")]
     pub artifacts: Vec<TaskArtifact>,
-    /// Kept as given.
+    /// Stored as submitted.
     pub vault: Option<Value>,
-    /// Kept as given.
+    /// Stored as submitted.
     pub consul: Option<Consul>,
-    /// Files rendered for it.
+    /// Templates to render.
     #[serde(with = "go_json")]
     pub templates: Vec<Template>,
-    /// Where a dispatch's payload is written.
+    /// Destination of the dispatch payload.
     pub dispatch_payload: Option<DispatchPayload>,
-    /// Volumes of the group it sees.
+    /// Mounts of the group's volumes.
     #[serde(with = "go_json")]
     pub volume_mounts: Vec<VolumeMount>,
-    /// Set when the task is a CSI plugin; kept as given.
+    /// Set if the task is a CSI plugin. Stored as submitted.
     #[serde(rename = "CSIPluginConfig")]
     pub csi_plugin_config: Option<Value>,
-    /// Whether the group ends when it does.
+    /// Whether the other tasks stop when this one exits.
     pub leader: bool,
-    /// The wait between leaving the catalogue and the kill signal.
+    /// Delay between service deregistration and the kill signal.
     pub shutdown_delay: Nanos,
-    /// The signal that asks it to stop; empty for the driver's choice.
+    /// Signal for a graceful stop, or empty for the driver's default.
     pub kill_signal: String,
     /// Internal to service meshes.
     pub kind: String,
-    /// How its resources may be scaled.
+    /// Vertical scaling policies.
     #[serde(with = "go_json")]
     pub scaling_policies: Vec<ScalingPolicy>,
-    /// Secrets it refers to; kept as given.
+    /// `secret` blocks, stored as submitted.
     #[serde(with = "go_json")]
     pub secrets: Vec<Value>,
-    /// The identity every task has.
+    /// The default workload identity.
     pub identity: Option<WorkloadIdentity>,
-    /// Further identities.
+    /// Additional workload identities.
     #[serde(with = "go_json")]
     pub identities: Vec<WorkloadIdentity>,
-    /// Commands people may run in it by name.
+    /// Named commands that operators can run in the task.
     #[serde(with = "go_json")]
     pub actions: Vec<Action>,
-    /// Enterprise; kept as given.
+    /// Nomad Enterprise only. Stored as submitted.
     pub schedule: Option<Value>,
 }
 
 impl Task {
-    /// Whether it belongs to the middle of the group's life.
+    /// Whether the task has no lifecycle hook.
     pub fn is_main(&self) -> bool {
         self.lifecycle.is_none()
     }
 
-    /// Whether it has a network of its own where its group's is said to be of this `mode`. Docker: a container has, unless it
-    /// asks for another, also in a group that has the host's.
+    /// Whether the task gets its own bridged network in a group with network `mode`. As in Nomad, a
+    /// `docker` task is bridged even in a host-mode group unless it sets another `network_mode`.
     pub fn is_bridged(&self, mode: &str) -> bool {
         let is_open = match self.driver.as_str() {
             "docker" => matches!(mode, "" | "host"),
@@ -117,7 +117,7 @@ impl Task {
         is_open && matches!(asked, "" | "default" | "bridge")
     }
 
-    /// Where ports lead inside, by label, as jobs from before Nomad 0.12 say it in the config.
+    /// Returns the container ports by label from the `port_map` setting, which predates Nomad 0.12.
     pub fn port_map(&self) -> impl Iterator<Item = (&str, i64)> {
         let map = self.config.as_ref().and_then(|config| config.get("port_map"));
         // A block is a list of maps.
@@ -131,55 +131,55 @@ impl Task {
         })
     }
 
-    /// The identities that it is given tokens of.
+    /// Returns the identities whose tokens are exposed to the task.
     pub fn shown_identities(&self) -> impl Iterator<Item = &WorkloadIdentity> {
         let all = self.identity.iter().chain(&self.identities);
         all.filter(|identity| identity.env || identity.file)
     }
 }
 
-/// What `${secret.<name>.<key>}` in a text stands for: each `secret.<name>.<key>`.
+/// Returns the name inside each `${secret.<name>.<key>}` reference in `text`.
 pub fn secret_references(text: &str) -> impl Iterator<Item = &str> {
     let openings = text.split("${").skip(1);
     let names = openings.filter_map(|rest| rest.split_once('}')).map(|(name, _)| name.trim());
     names.filter(|name| name.starts_with("secret."))
 }
 
-/// The name of a driver that has two.
+/// Resolves a driver alias to its canonical name.
 pub fn canonical_driver(name: &str) -> &str {
     if name == "docker" { "container" } else { name }
 }
 
-/// When in the life of a group a task runs.
+/// A task's `lifecycle` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Lifecycle {
     /// `prestart`, `poststart` or `poststop`.
     pub hook: String,
-    /// Whether it goes on beside the main tasks.
+    /// Whether the task keeps running alongside the main tasks.
     pub sidecar: bool,
 }
 
-/// How a task's output is kept.
+/// Log rotation settings of a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct LogConfig {
-    /// Files for each of stdout and stderr.
+    /// Number of files retained for each of stdout and stderr.
     pub max_files: i64,
-    /// MB a file may grow to.
+    /// Maximum size of one file, in MB.
     #[serde(rename = "MaxFileSizeMB")]
     pub max_file_size_mb: i64,
-    /// Whether output is thrown away.
+    /// Whether output is discarded.
     pub disabled: bool,
 }
 
-/// What is downloaded before a task starts.
+/// An artifact to download before a task starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskArtifact {
     /// A go-getter URL.
     pub getter_source: String,
-    /// Its options.
+    /// go-getter options.
     #[serde(with = "go_json")]
     pub getter_options: BTreeMap<String, String>,
     /// HTTP headers.
@@ -187,11 +187,11 @@ pub struct TaskArtifact {
     pub getter_headers: BTreeMap<String, String>,
     /// `any`, `file` or `dir`.
     pub getter_mode: String,
-    /// Whether TLS is not verified.
+    /// Whether TLS verification is skipped.
     pub getter_insecure: bool,
-    /// Where to, relative to the task directory.
+    /// Destination, relative to the task directory.
     pub relative_dest: String,
-    /// Whether it is given to the task's user.
+    /// Whether the files are owned by the task's user.
     pub chown: bool,
 }
 
@@ -200,21 +200,21 @@ pub struct TaskArtifact {
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "Nomad's template has these flags")]
 pub struct Template {
-    /// A file that holds the template.
+    /// Path of the template file.
     pub source_path: String,
-    /// Where the result goes.
+    /// Path of the rendered file.
     pub dest_path: String,
-    /// The template itself.
+    /// Inline template text.
     pub embedded_tmpl: String,
     /// `noop`, `restart`, `signal` or `script`.
     pub change_mode: String,
-    /// The signal of mode `signal`.
+    /// Signal for change mode `signal`.
     pub change_signal: String,
-    /// The script of mode `script`.
+    /// Script for change mode `script`.
     pub change_script: Option<ChangeScript>,
-    /// Whether it is rendered once only.
+    /// Whether the template is rendered only once.
     pub once: bool,
-    /// A random wait of at most this before the change is acted on.
+    /// Maximum random delay before the change action.
     pub splay: Nanos,
     /// Octal mode of the file.
     pub perms: String,
@@ -226,52 +226,52 @@ pub struct Template {
     pub left_delim: String,
     /// Closing delimiter.
     pub right_delim: String,
-    /// Whether the file is also read as environment.
+    /// Whether the file is also loaded as environment variables.
     pub envvars: bool,
     /// Deprecated.
     pub vault_grace: Nanos,
-    /// How long changes are gathered.
+    /// Debounce interval for changes.
     pub wait: Option<WaitConfig>,
     /// Whether a missing key is an error.
     pub err_missing_key: bool,
 }
 
-/// The script that is run when a template changed.
+/// A script that runs when a template changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChangeScript {
     /// The program.
     pub command: String,
-    /// Its arguments.
+    /// Arguments of the program.
     #[serde(deserialize_with = "go_json::deserialize")]
     pub args: Vec<String>,
-    /// How long it may take.
+    /// Timeout of one run.
     pub timeout: Nanos,
-    /// Whether its failure fails the task.
+    /// Whether a script failure fails the task.
     pub fail_on_error: bool,
-    /// Whether it also runs after the first render.
+    /// Whether the script also runs after the first render.
     pub run_on_first_render: bool,
 }
 
-/// How long changes are gathered before a template is rendered.
+/// Debounce interval between a change and the re-render.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct WaitConfig {
-    /// At least.
+    /// Minimum quiet period.
     pub min: Option<Nanos>,
-    /// At most.
+    /// Maximum total delay.
     pub max: Option<Nanos>,
 }
 
-/// Where a dispatch's payload is written.
+/// Destination of a dispatch payload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DispatchPayload {
-    /// Below the task's `local/`.
+    /// Path relative to the task's `local/` directory.
     pub file: String,
 }
 
-/// Which Consul a group or task means; kept as given.
+/// The `consul` block of a group or task. Stored as submitted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Consul {
@@ -283,44 +283,44 @@ pub struct Consul {
     pub partition: String,
 }
 
-/// A token that tells others who a task is.
+/// Configuration of a JWT that identifies a task to other systems.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct WorkloadIdentity {
-    /// Its name; `default` for the one every task has.
+    /// Identity name. Every task has one named `default`.
     pub name: String,
-    /// Who it is for.
+    /// The `aud` claim.
     #[serde(with = "go_json")]
     pub audience: Vec<String>,
-    /// What happens when it is renewed.
+    /// Action on renewal.
     pub change_mode: String,
-    /// The signal of mode `signal`.
+    /// Signal for change mode `signal`.
     pub change_signal: String,
-    /// Whether the task gets it in its environment.
+    /// Whether the token is exposed as an environment variable.
     pub env: bool,
-    /// Whether the task gets it as a file.
+    /// Whether the token is exposed as a file.
     pub file: bool,
-    /// Where the file is.
+    /// Path of the token file.
     pub filepath: String,
     /// Internal.
     pub service_name: String,
-    /// How long it is valid; 0 for the life of the allocation.
+    /// Token lifetime. 0 means the lifetime of the allocation.
     #[serde(rename = "TTL")]
     pub ttl: Nanos,
-    /// Further claims.
+    /// Additional claims.
     #[serde(with = "go_json")]
     pub extra_claims: Vec<String>,
 }
 
-/// A command people may run in a task by name.
+/// A named command that operators can run in a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Action {
-    /// Its name.
+    /// Action name.
     pub name: String,
     /// The program.
     pub command: String,
-    /// Its arguments.
+    /// Arguments of the program.
     #[serde(with = "go_json")]
     pub args: Vec<String>,
 }

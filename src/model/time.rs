@@ -1,8 +1,9 @@
-//! ◆ Points in time and durations, as integers of nanoseconds, as Nomad writes them.
+//! Timestamps and durations as integer nanoseconds, which is how Nomad serializes them.
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A duration in nanoseconds. May be negative where Nomad's may (a forced drain is −1).
+/// A duration in nanoseconds. May be negative, as in Nomad (a forced drain is -1).
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
@@ -10,26 +11,26 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Nanos(pub i64);
 
 impl Nanos {
-    /// No time at all.
+    /// The zero duration.
     pub const ZERO: Self = Self(0);
 
-    /// So many seconds.
+    /// Creates a duration from seconds.
     pub const fn from_secs(secs: i64) -> Self {
         Self(secs * 1_000_000_000)
     }
 
-    /// So many milliseconds.
+    /// Creates a duration from milliseconds.
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis * 1_000_000)
     }
 
-    /// As std's duration; a negative one is zero.
+    /// Converts to a `Duration`, clamping negative values to zero.
     pub fn to_std(self) -> std::time::Duration {
         std::time::Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
 }
 
-/// A point in time: nanoseconds since the Unix epoch. Zero is "never".
+/// Nanoseconds since the Unix epoch. Zero means "never".
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
 )]
@@ -40,23 +41,23 @@ impl Timestamp {
     /// "Never", Nomad's zero time.
     pub const NEVER: Self = Self(0);
 
-    /// Whether this is no time.
+    /// Whether this is [`Self::NEVER`].
     pub fn is_never(self) -> bool {
         self.0 == 0
     }
 
-    /// This time and `duration`; the far future where it would not fit.
+    /// Adds `duration`, saturating on overflow.
     #[must_use]
     pub fn plus(self, duration: Nanos) -> Self {
         Self(self.0.saturating_add(duration.0))
     }
 
-    /// How long after `earlier` this is; negative when it is before.
+    /// Returns the time elapsed since `earlier`, which is negative if `earlier` is later.
     pub fn since(self, earlier: Self) -> Nanos {
         Nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// RFC 3339 in UTC with up to nine digits of fraction, as Go writes it; "never" is year one.
+    /// Formats as RFC 3339 in UTC with up to nine fractional digits, like Go. "Never" is year 1.
     pub fn rfc3339(self) -> String {
         if self.is_never() {
             return "0001-01-01T00:00:00Z".to_owned();
@@ -66,7 +67,7 @@ impl Timestamp {
             .unwrap_or_default()
     }
 
-    /// The time that RFC 3339 text tells; year one is "never".
+    /// Parses RFC 3339. Year 1 is "never".
     pub fn parse_rfc3339(text: &str) -> Option<Self> {
         if text.starts_with("0001-01-01T00:00:00") {
             return Some(Self::NEVER);
@@ -76,35 +77,37 @@ impl Timestamp {
     }
 }
 
-/// A point on a clock that nobody sets, for waits that last as long as was asked. It shows the same as the wall clock when a
-/// process begins, so one that an earlier process wrote down is off only by as much as the clock was set since.
+/// A reading of the monotonic clock, for timers that must ignore clock changes.
+///
+/// The clock is aligned with the wall clock at process start, so a value persisted by an earlier
+/// process is off only by the wall-clock adjustments made since.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Steady(pub i64);
 
 impl Steady {
-    /// This time and `duration`; the far future where it would not fit.
+    /// Adds `duration`, saturating on overflow.
     #[must_use]
     pub fn plus(self, duration: Nanos) -> Self {
         Self(self.0.saturating_add(duration.0))
     }
 
-    /// How long after `earlier` this is; negative when it is before.
+    /// Returns the time elapsed since `earlier`, which is negative if `earlier` is later.
     pub fn since(self, earlier: Self) -> Nanos {
         Nanos(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// For `#[serde(with = "time::rfc3339")]`: the field is text, as Go's `time.Time`.
+/// For `#[serde(with = "time::rfc3339")]`: serializes a timestamp like Go's `time.Time`.
 pub mod rfc3339 {
     use super::{Deserialize as _, Deserializer, Serializer, Timestamp};
 
-    /// Writes the text.
+    /// Serializes as an RFC 3339 string.
     pub fn serialize<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&time.rfc3339())
     }
 
-    /// Reads the text; `null` is "never".
+    /// Deserializes an RFC 3339 string. `null` is "never".
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?;
         text.map_or(Ok(Timestamp::NEVER), |text| {
@@ -115,11 +118,11 @@ pub mod rfc3339 {
     }
 }
 
-/// For `#[serde(with = "time::rfc3339_or_null")]`: as [`rfc3339`], "never" is `null`.
+/// For `#[serde(with = "time::rfc3339_or_null")]`: like [`rfc3339`], but "never" is `null`.
 pub mod rfc3339_or_null {
     use super::{Deserializer, Serializer, Timestamp};
 
-    /// Writes the text or `null`.
+    /// Serializes as an RFC 3339 string or `null`.
     pub fn serialize<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
         if time.is_never() {
             serializer.serialize_none()
@@ -128,7 +131,7 @@ pub mod rfc3339_or_null {
         }
     }
 
-    /// Reads the text; `null` is "never".
+    /// Deserializes an RFC 3339 string. `null` is "never".
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
         super::rfc3339::deserialize(deserializer)
     }

@@ -1,10 +1,13 @@
-//! ◆ Room on a node, kept up as allocations come and go: what the node has ([`Capacity`]), what is taken of it
-//! ([`NodeUse`], one add or remove per allocation, never a sum over all of them), and what is lacking
-//! ([`Shortage`]). The state keeps one `NodeUse` per node; the scheduler starts from it.
+//! Resource accounting for a node: its [`Capacity`], its [`NodeUsage`] and the
+//! [`ExhaustedDimension`] when an allocation does not fit. The state maintains one `NodeUsage` per
+//! node incrementally, and the scheduler starts from it.
 //!
-//! What is taken is counted until the *node* has ended an allocation, not only until a server wants it gone: a port or
-//! core is never given away while its holder still lets go of it. The stops of one plan do make room for the
-//! placements of the same plan, because a replacement waits on its node for the one it replaces.
+//! An allocation is counted until its *node* reports it terminal, not merely until a server stops
+//! it, so a port or core is never reassigned while it is still being released. A plan's stops do
+//! free capacity for the same plan's placements, because a replacement waits on the node for its
+//! predecessor.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,49 +19,49 @@ use super::id::AllocId;
 use super::node::Node;
 use super::resources::AllocatedResources;
 
-/// What a node has for tasks: its resources less what is kept from them.
+/// Resources available to tasks: the node's total minus its reservations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Capacity {
-    /// MHz.
+    /// CPU in MHz.
     pub cpu: i64,
-    /// MiB.
+    /// Memory in MiB.
     pub memory: i64,
-    /// MiB.
+    /// Disk in MiB.
     pub disk: i64,
-    /// At most so many allocations; 0 for no limit.
+    /// Maximum number of allocations, or 0 for no limit.
     pub max_allocs: i64,
-    /// Cores tasks may have for themselves, ascending.
+    /// Reservable cores, in ascending order.
     pub cores: Vec<u16>,
     /// MHz of one core.
     pub mhz_per_core: i64,
-    /// Ports no task gets on any address.
+    /// Ports reserved on all addresses.
     pub kept_ports: PortRanges,
     /// Addresses that ports are published on.
     pub addresses: Vec<HostAddress>,
-    /// Dynamic ports are chosen from here …
+    /// Lower bound of the dynamic port range.
     pub min_dynamic_port: u16,
-    /// … to here.
+    /// Upper bound of the dynamic port range.
     pub max_dynamic_port: u16,
 }
 
-/// An address of a node that ports are published on.
+/// A node address on which ports are published.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostAddress {
-    /// The host network it belongs to.
+    /// Name of the host network.
     pub network: String,
     /// The address.
     pub address: String,
-    /// Ports no task gets on it.
+    /// Ports reserved on this address.
     pub kept_ports: PortRanges,
 }
 
 impl Capacity {
-    /// The usual first dynamic port.
+    /// Default lower bound of the dynamic port range.
     pub const MIN_DYNAMIC_PORT: u16 = 20_000;
-    /// The usual last dynamic port.
+    /// Default upper bound of the dynamic port range.
     pub const MAX_DYNAMIC_PORT: u16 = 32_000;
 
-    /// What `node` has for tasks.
+    /// Computes the capacity of `node`.
     pub fn of(node: &Node) -> Self {
         let (has, kept) = (&node.node_resources, &node.reserved_resources);
         let mut cores = has.cpu.reservable_cpu_cores.clone();
@@ -90,8 +93,10 @@ impl Capacity {
         }
     }
 
-    /// Whether all of `usage` has room, and if not, what is lacking first. Only who `is_new` is to blame for a port or core that two
-    /// have: while one waits for another whose place it takes, both do.
+    /// Checks that `usage` fits, and returns the first exhausted dimension otherwise.
+    ///
+    /// A port or core conflict counts only if it involves an allocation for which `is_new` is true.
+    /// Existing allocations may overlap while a replacement waits for its predecessor.
     pub fn holds(
         &self,
         usage: &NodeUse,
@@ -119,12 +124,12 @@ impl Capacity {
     }
 }
 
-/// Ports as people list them: `22,80,8000-9000`.
+/// A list of ports and ranges, such as `22,80,8000-9000`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PortRanges(Vec<(u16, u16)>);
 
 impl PortRanges {
-    /// Reads the list; parts that are no port or range are passed over.
+    /// Parses the list, skipping malformed entries.
     pub fn parse(text: &str) -> Self {
         let range = |part: &str| {
             let (from, to) = part.split_once('-').unwrap_or((part, part));
@@ -139,60 +144,60 @@ impl PortRanges {
     }
 }
 
-/// What is taken on a node.
+/// Resources in use on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeUse {
-    /// MHz.
+    /// CPU in MHz.
     pub cpu: i64,
-    /// MiB.
+    /// Memory in MiB.
     pub memory: i64,
-    /// MiB.
+    /// Disk in MiB.
     pub disk: i64,
-    /// Allocations.
+    /// Number of allocations.
     pub allocs: i64,
-    /// Cores that are somebody's own.
+    /// Reserved cores with their owners, sorted.
     pub cores: Vec<(u16, AllocId)>,
-    /// Ports, ascending by number.
+    /// Ports in use, sorted by number.
     pub ports: Vec<UsedPort>,
 }
 
-/// A port that is somebody's.
+/// A host port held by an allocation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UsedPort {
-    /// The number.
+    /// Port number.
     pub port: u16,
-    /// The host address; empty for all.
+    /// The host address, or empty for all addresses.
     pub address: Arc<str>,
-    /// Whether others may have it too.
+    /// Whether other allocations may share the port.
     pub shared: bool,
-    /// Its label.
+    /// Port label.
     pub label: Arc<str>,
-    /// Whose it is.
+    /// The owning allocation.
     pub alloc: AllocId,
 }
 
 impl UsedPort {
-    /// Whether the two cannot be had at once.
+    /// Whether this port conflicts with a request for `port` on `address`.
     pub fn collides(&self, port: u16, address: &str, shared: bool) -> bool {
         self.port == port && !(self.shared && shared) && same_address(&self.address, address)
     }
 }
 
-/// Whether a port on `a` is also one on `b`.
+/// Whether the two addresses overlap, taking wildcards into account.
 fn same_address(a: &str, b: &str) -> bool {
     let any = |address: &str| matches!(address, "" | "0.0.0.0" | "::");
     a == b || any(a) || any(b)
 }
 
 impl NodeUse {
-    /// What these allocations take.
+    /// Sums the usage of `allocs`.
     pub fn of<'a>(allocs: impl IntoIterator<Item = &'a Allocation>) -> Self {
         let mut usage = Self::default();
         allocs.into_iter().for_each(|alloc| usage.add(alloc));
         usage
     }
 
-    /// Counts `alloc` in, unless its node has ended it.
+    /// Adds `alloc`, unless its client status is terminal.
     pub fn add(&mut self, alloc: &Allocation) {
         if alloc.is_client_terminal() {
             return;
@@ -200,7 +205,7 @@ impl NodeUse {
         self.claim(&alloc.id, &alloc.allocated_resources);
     }
 
-    /// Counts resources in that `alloc` has or would have.
+    /// Adds resources that `alloc` holds or would hold.
     pub fn claim(&mut self, alloc: &AllocId, resources: &AllocatedResources) {
         let sum = Sum::of(resources);
         self.cpu += sum.cpu;
@@ -225,7 +230,7 @@ impl NodeUse {
         }
     }
 
-    /// Counts `alloc` out again, as it was counted in. Nothing happens if its node had ended it.
+    /// Reverses [`Self::add`]. Does nothing if the client status of `alloc` is terminal.
     pub fn remove(&mut self, alloc: &Allocation) {
         if alloc.is_client_terminal() {
             return;
@@ -239,12 +244,12 @@ impl NodeUse {
         self.ports.retain(|used| used.alloc != alloc.id);
     }
 
-    /// Whether nothing is taken.
+    /// Whether no allocation is counted.
     pub fn is_empty(&self) -> bool {
         self.allocs == 0
     }
 
-    /// Who has `port` on `address`, unless all want to share it.
+    /// Returns the entry that conflicts with a request for `port` on `address`, if any.
     pub fn holder(&self, port: u16, address: &str, shared: bool) -> Option<&UsedPort> {
         let first = self.ports.partition_point(|used| used.port < port);
         let same = self.ports.get(first..)?.iter().take_while(|used| used.port == port);
@@ -270,18 +275,18 @@ impl NodeUse {
     }
 }
 
-/// What the tasks of an allocation need at once: tasks that are over before the main ones begin, or begin when
-/// they are over, share room with them.
+/// Peak concurrent resource use of an allocation. Non-sidecar prestart tasks and poststop tasks
+/// never overlap with the main tasks, so they reuse their resources.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Sum {
-    /// MHz.
+    /// CPU in MHz.
     pub cpu: i64,
-    /// MiB.
+    /// Memory in MiB.
     pub memory: i64,
 }
 
 impl Sum {
-    /// What an allocation with these resources needs at once.
+    /// Computes the peak use of an allocation with these resources.
     pub fn of(resources: &AllocatedResources) -> Self {
         let (mut before, mut beside, mut main, mut after) =
             (Self::default(), Self::default(), Self::default(), Self::default());
@@ -293,7 +298,8 @@ impl Sum {
                 Some(("poststop", _)) => &mut after,
                 Some(_) | None => &mut main,
             };
-            // Whatever a job asks for: more than there is, is too much.
+            // Saturate: a job may request any amount, and an overflow must still exceed the
+            // capacity.
             part.cpu = part.cpu.saturating_add(task.cpu.cpu_shares);
             part.memory = part.memory.saturating_add(task.memory.memory_mb);
         }
@@ -304,41 +310,41 @@ impl Sum {
     }
 }
 
-/// What a node lacks. Its text is Nomad's name of the dimension.
+/// The resource that a node lacks. Displays as Nomad's dimension name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
-    /// MHz.
+    /// CPU.
     Cpu,
     /// Memory.
     Memory,
     /// Disk.
     Disk,
-    /// Cores for oneself.
+    /// Reservable cores.
     Cores,
-    /// The node takes no more allocations.
+    /// The node's allocation limit is reached.
     Allocs,
-    /// A port is somebody else's.
+    /// A static port is taken.
     Port {
-        /// The number.
+        /// Port number.
         port: u16,
-        /// Its label in the group that asks for it.
+        /// The port's label in the requesting group.
         label: String,
-        /// Whose it is; none when it is kept from tasks.
+        /// The allocation that holds the port, or `None` if the node reserves it.
         holder: Option<AllocId>,
     },
-    /// The node has no address in that host network.
+    /// The node has no address in the requested host network.
     Address {
         /// The host network.
         network: String,
     },
     /// All dynamic ports are taken.
     DynamicPorts,
-    /// No such devices are free.
+    /// No matching devices are free.
     Devices,
 }
 
 impl Shortage {
-    /// Whose the port is that is lacking.
+    /// Returns the allocation that holds the conflicting port.
     pub fn holder(&self) -> Option<&AllocId> {
         match self {
             Self::Port { holder, .. } => holder.as_ref(),

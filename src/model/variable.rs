@@ -1,5 +1,6 @@
-//! ◆ Variables: small texts that tasks need and others must not see. Only path, times and lock are in clear; the items
-//! are [`Sealed`] wherever they are kept, and no [`Items`] show what they hold when they are printed.
+//! Variables: small secrets for tasks. Only the path, timestamps and lock are stored in plaintext.
+//! The items are always stored [`Sealed`], and the `Debug` output of [`Items`] hides their content.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Index, KeyId, Nanos, Timestamp, VariableKey};
 
-/// What a variable holds, by name.
+/// The key-value pairs of a variable.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Items(pub BTreeMap<String, String>);
@@ -20,92 +21,93 @@ impl fmt::Debug for Items {
     }
 }
 
-/// Something that only the holder of a key can read.
+/// Ciphertext, with the ID of the key that encrypted it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Sealed {
-    /// The key.
+    /// ID of the encryption key.
     #[serde(rename = "KeyID")]
     pub key_id: KeyId,
-    /// What was sealed, as base64.
+    /// Base64-encoded ciphertext.
     pub data: Arc<str>,
 }
 
-/// What is known of a variable without opening it.
+/// The unencrypted part of a variable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VariableMetadata {
-    /// Its namespace and path.
+    /// Namespace and path.
     #[serde(flatten)]
     pub key: VariableKey,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
-    /// When it was made.
+    /// Creation time.
     pub create_time: Timestamp,
-    /// When its items last changed.
+    /// Time of the last change to the items.
     pub modify_time: Timestamp,
-    /// Who alone may write it. It may have run out: see [`VariableMetadata::lock_at`].
+    /// The write lock, which may have expired. See [`VariableMetadata::lock_at`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lock: Option<VariableLock>,
 }
 
 impl VariableMetadata {
-    /// The lock, if somebody holds it.
+    /// Returns the lock if it is held at `now`.
     pub fn lock_at(&self, now: Timestamp) -> Option<&VariableLock> {
         self.lock.as_ref().filter(|lock| now < lock.until)
     }
 }
 
-/// The right of one to write a variable.
+/// An exclusive write lock on a variable.
 ///
 /// ```text
-/// acquire ──▶ held ──renew──▶ held ──until──▶ run out ──lock_delay──▶ free
+/// acquire ──▶ held ──renew──▶ held ──until──▶ expired ──lock_delay──▶ free
 ///              └──────────release────────────────────────────────────▶ free
 /// ```
 ///
-/// Whether it is held follows from the time, so nobody has to be awake when it runs out. One that ran out can be written
-/// by all, but not be acquired: who held it may have gone on for a moment without knowing.
+/// The state is derived from the current time, so expiry needs no timer. During the lock delay any
+/// caller can write the variable but none can acquire the lock, because the previous holder may not
+/// have noticed the expiry yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VariableLock {
-    /// Who holds it knows this.
+    /// Lock ID, which the holder presents.
     #[serde(rename = "ID")]
     pub id: String,
-    /// How long it is held without being renewed.
+    /// Time for which the lock is held without renewal.
     #[serde(rename = "TTL")]
     pub ttl: Nanos,
-    /// How long nobody may acquire it after it ran out.
+    /// Time after expiry during which the lock cannot be acquired.
     pub lock_delay: Nanos,
-    /// When it runs out.
+    /// Expiry time.
     pub until: Timestamp,
 }
 
 impl VariableLock {
-    /// Whether another may acquire it.
+    /// Whether the lock can be acquired at `now`.
     pub fn is_free_at(&self, now: Timestamp) -> bool {
         now >= self.until.plus(self.lock_delay)
     }
 }
 
-/// A variable as it is kept.
+/// A variable as it is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SealedVariable {
-    /// What everybody may know.
+    /// Unencrypted metadata.
     #[serde(flatten)]
     pub metadata: VariableMetadata,
-    /// Its items.
+    /// Encrypted items.
     #[serde(flatten)]
     pub sealed: Sealed,
 }
 
-/// A variable, open. Whole it leaves the servers only for the node of a task that reads it.
+/// A decrypted variable. Sent in this form only to the node of a task that reads it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Variable {
-    /// What everybody may know.
+    /// Path, timestamps and lock.
     pub metadata: VariableMetadata,
-    /// What it holds.
+    /// Decrypted items.
     pub items: Items,
 }

@@ -1,40 +1,40 @@
-//! ◆ Volumes that a group asks for and where its tasks see them.
+//! Volume requests of a group and volume mounts of its tasks. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
 use super::go_json;
 
-/// A volume a group asks for.
+/// A group's `volume` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "Nomad's request has these flags")]
 pub struct VolumeRequest {
-    /// Its name in the group.
+    /// Name within the group.
     pub name: String,
     /// `host` or `csi`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// The volume.
+    /// Name or ID of the volume.
     pub source: String,
-    /// Whether it is not written.
+    /// Whether the volume is read-only.
     pub read_only: bool,
-    /// Whether the allocation stays with the volume it got.
+    /// Whether replacement allocations keep the same volume.
     pub sticky: bool,
-    /// How many may read and write it.
+    /// Allowed number of readers and writers.
     pub access_mode: String,
     /// File system or block device.
     pub attachment_mode: String,
-    /// How it is mounted.
+    /// CSI mount options.
     pub mount_options: Option<MountOptions>,
-    /// Whether each allocation has its own, by index.
+    /// Whether each allocation uses its own volume, selected by allocation index.
     pub per_alloc: bool,
 }
 
-/// How a CSI volume is mounted.
+/// Mount options of a CSI volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MountOptions {
-    /// The file system.
+    /// File system type.
     #[serde(rename = "FSType")]
     pub fs_type: String,
     /// Mount flags.
@@ -42,15 +42,15 @@ pub struct MountOptions {
     pub mount_flags: Vec<String>,
 }
 
-/// Where a task sees a volume of its group.
+/// A task's `volume_mount` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeMount {
     /// The volume's name in the group.
     pub volume: String,
-    /// Where.
+    /// Mount point inside the task.
     pub destination: String,
-    /// Whether it is not written.
+    /// Whether the mount is read-only.
     pub read_only: bool,
     /// `private`, `host-to-task` or `bidirectional`.
     pub propagation_mode: String,

@@ -1,4 +1,5 @@
-//! ◇ The bridge: made when the first allocation needs it, healed when somebody changed it, removed on request.
+//! Creates the bridge for the first allocation, repairs external changes to it, and removes it on
+//! request.
 
 use std::io;
 use std::net::IpAddr;
@@ -8,25 +9,27 @@ use super::link::{Link, LinkAddress, Links};
 use super::plan::Settings;
 use super::sysctl::{self, Sysctls};
 
-/// Locally administered, and the same on every node, so that it never changes: 02, then `stead` in ASCII.
+/// Locally administered MAC address: 02, then `stead` in ASCII. It is fixed so that it does not
+/// change as links are added.
 const HARDWARE: [u8; 6] = [0x02, b's', b't', b'e', b'a', b'd'];
 const DEFAULT_MTU: u32 = 1500;
 
-/// Kinds of links whose owners need the host to forward.
+/// Link kinds whose presence suggests that another program relies on IP forwarding.
 const FORWARDERS: [&str; 8] = ["bridge", "tun", "wireguard", "vxlan", "ppp", "ipip", "gre", "sit"];
 
-/// The bridge as it should be.
+/// Desired state of the bridge.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bridge<'a> {
     pub(crate) name: &'a str,
     pub(crate) settings: &'a Settings,
-    /// `None`: that of the link of the default route.
+    /// `None` uses the MTU of the default route's link.
     pub(crate) mtu: Option<u32>,
 }
 
 impl Bridge<'_> {
-    /// Makes what is missing of the bridge, its addresses and the host's settings. Returns the link. `known` is the bridge as an
-    /// earlier call returned it: when it is still there, only the settings are looked at again.
+    /// Creates whatever is missing of the bridge, its addresses and the sysctls, and returns the
+    /// link. `known` is the result of an earlier call. If that link still exists, only the sysctls
+    /// are rechecked.
     pub(crate) fn ensure(
         &self,
         known: Option<&Link>,
@@ -49,14 +52,14 @@ impl Bridge<'_> {
             let has = |a: &LinkAddress| a.index == link.index && a.address == address;
             if !addresses.iter().any(has) {
                 let added = links.add_address(link.index, address, prefix);
-                added.map_err(failed("add its address"))?;
+                added.map_err(failed("add an address"))?;
             }
         }
-        links.up(link.index).map_err(failed("bring up"))?;
+        links.up(link.index).map_err(failed("bring the link up"))?;
         Ok(link)
     }
 
-    /// Removes the bridge and puts the host's settings back. Returns every failure.
+    /// Removes the bridge and restores the sysctls. Returns every failure.
     pub(crate) fn remove(&self, links: &mut Links, sysctls: &mut Sysctls) -> Vec<NetworkError> {
         let mut failures = Vec::new();
         if let Err(source) = links.delete(self.name) {
@@ -66,8 +69,8 @@ impl Bridge<'_> {
         let others_forward = others.iter().any(|link| FORWARDERS.contains(&link.kind.as_str()));
         let wanted = |key: &str| !others_forward || !is_relied_on(key);
         if let Err(source) = sysctls.restore(wanted) {
-            let key = "all that stead had set".to_owned();
-            failures.push(NetworkError::Sysctl { key, action: "put back", source });
+            let key = "all changed by stead".to_owned();
+            failures.push(NetworkError::Sysctl { key, action: "restore", source });
         }
         failures
     }
@@ -77,7 +80,7 @@ impl Bridge<'_> {
         let failed = |action| move |source| self.failed(action, source);
         let mtu = match self.mtu {
             Some(mtu) => mtu,
-            None => links.default_mtu().map_err(failed("find the MTU"))?.unwrap_or(DEFAULT_MTU),
+            None => links.default_mtu().map_err(failed("determine the MTU"))?.unwrap_or(DEFAULT_MTU),
         };
         links.add_bridge(self.name, HARDWARE).map_err(failed("create"))?;
         let index = links.index(self.name).map_err(failed("find"))?;
@@ -86,7 +89,8 @@ impl Bridge<'_> {
         found.ok_or_else(|| self.failed("find", io::Error::from_raw_os_error(libc::ENODEV)))
     }
 
-    /// Two links with one network would each see half of the answers.
+    /// Fails if another link has an address in the bridge's subnet, which would make routing
+    /// ambiguous.
     fn refuse_overlap(&self, links: &mut Links) -> Result<(), NetworkError> {
         let failed = |source| self.failed("list addresses", source);
         let addresses = links.addresses().map_err(failed)?;
@@ -117,18 +121,20 @@ impl Bridge<'_> {
             Ok(_) => Ok(()),
         };
         set("net/ipv4/ip_forward".to_owned(), "1")?;
-        // So that what is sent to 127.0.0.1 can be redirected into the bridge. Only there, and the table's `guard` chain keeps others out.
+        // Allows DNAT from 127.0.0.1 into the bridge. It is set only on the bridge, and the `guard`
+        // chain blocks other loopback-addressed traffic.
         set(format!("net/ipv4/conf/{}/route_localnet", self.name), "1")?;
         if self.settings.subnet_v6.is_none() {
             return Ok(());
         }
         set(format!("net/ipv6/conf/{}/accept_ra", self.name), "0")?;
-        // Until its link-local address is sure to be its own, a link asks no neighbour for anything: nobody would
-        // reach the first allocation for two seconds.
+        // Neighbour discovery waits for duplicate address detection on the link-local address,
+        // which would make the first allocation unreachable for two seconds.
         set(format!("net/ipv6/conf/{}/accept_dad", self.name), "0")?;
         if sysctl::read("net/ipv6/conf/all/forwarding").is_ok_and(|value| value == "0") {
-            // A router ignores other routers unless told otherwise: a host that got its IPv6 route by an
-            // advertisement would lose it. Told first, because the switch drops such routes at once.
+            // With forwarding on, router advertisements are ignored unless `accept_ra` is 2, so the
+            // host could lose its IPv6 route. Set it first, because enabling forwarding drops such
+            // routes immediately.
             for link in sysctl::links_that_heed_advertisements() {
                 set(format!("net/ipv6/conf/{link}/accept_ra"), "2")?;
             }

@@ -1,7 +1,8 @@
-//! ◇ One owner of a bridge and its table per network namespace.
+//! Ensures that only one agent per network namespace owns a bridge and its table.
 //!
-//! A second agent on the machine would take what the first one made for leftovers. So the owner listens on an
-//! abstract socket named after the bridge: such names belong to a network namespace, and vanish with the process.
+//! A second agent would treat the first one's links as orphans and remove them. The owner therefore
+//! listens on an abstract socket named after the bridge. Such names are scoped to the network
+//! namespace and are released when the process exits.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
@@ -11,21 +12,20 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::geteuid;
 
-/// Who owns the bridge.
+/// Result of locking a bridge.
 #[derive(Debug)]
 pub(crate) enum Claim {
-    /// This room, as long as the value lives.
-    Ours(#[expect(dead_code, reason = "kept for its name")] UnixListener),
-    /// Nobody can: the name was taken by a process that has no right to it, and is ignored.
+    /// This process holds the lock until the value is dropped.
+    Ours(#[expect(dead_code, reason = "held only to keep the socket name bound")] UnixListener),
+    /// An unprivileged process has bound the name. The agent proceeds without a lock.
     Ignored,
-    /// Another process.
+    /// Another agent holds the lock.
     Theirs {
-        /// Its id.
         pid: i32,
     },
 }
 
-/// ◆ Whether a process has `CAP_NET_ADMIN`, by its `status` (`proc_pid_status(5)`).
+/// Returns whether a process has `CAP_NET_ADMIN`, given its `status` file (`proc_pid_status(5)`).
 fn can_make_links(status: &str) -> bool {
     const NET_ADMIN: u32 = 12;
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
@@ -33,10 +33,10 @@ fn can_make_links(status: &str) -> bool {
     effective.is_some_and(|set| set >> NET_ADMIN & 1 == 1)
 }
 
-/// Claims the bridge of this name in the calling thread's network namespace.
+/// Locks the named bridge in the calling thread's network namespace.
 pub(crate) fn claim(bridge: &str) -> io::Result<Claim> {
     let address = SocketAddr::from_abstract_name(format!("stead-network:{bridge}"))?;
-    // The owner may end between the two calls.
+    // Retry, because the owner can exit between the bind and the connect.
     for _ in 0..3 {
         match UnixListener::bind_addr(&address) {
             Ok(listener) => return Ok(Claim::Ours(listener)),
@@ -45,14 +45,15 @@ pub(crate) fn claim(bridge: &str) -> io::Result<Claim> {
         }
         if let Ok(owner) = UnixStream::connect_addr(&address) {
             let owner = getsockopt(&owner, PeerCredentials)?;
-            // Anybody can take a name, also a task that has the host's network. Who cannot make links does not own any.
+            // Any process can bind the name, including a task on the host network. Only one that
+            // can create links counts as an owner.
             let is_owner = owner.uid() == 0 || owner.uid() == geteuid().as_raw();
             let status = match owner.pid() {
-                // One of another PID namespace, which is not seen from here.
+                // The peer is in another PID namespace.
                 0 => None,
                 pid => match std::fs::read_to_string(format!("/proc/{pid}/status")) {
                     Ok(status) => Some(status),
-                    // It has just ended.
+                    // The peer has just exited.
                     Err(_) => continue,
                 },
             };
@@ -69,7 +70,7 @@ mod tests {
 
     #[test]
     fn root_in_a_container_makes_no_links() {
-        // Docker's capabilities, and all.
+        // Docker's default capabilities, then the full set.
         let status = |set: &str| format!("Name:\tperl\nCapPrm:\t{set}\nCapEff:\t{set}\n");
         assert!(!can_make_links(&status("00000000a80425fb")));
         assert!(can_make_links(&status("000001ffffffffff")));

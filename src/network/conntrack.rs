@@ -1,11 +1,12 @@
-//! ◇ Forgetting UDP flows whose redirection has changed.
+//! Flushes the conntrack entries of UDP flows whose DNAT target has changed.
 //!
-//! The kernel decides where a flow goes at its first datagram and remembers it as long as datagrams keep coming: a
-//! client that began before the port was published, or whose allocation was replaced, would talk to nobody for
-//! ever. TCP needs none of this, as its connections end.
+//! The kernel chooses a flow's destination at its first datagram and keeps it while traffic
+//! continues. A client that started before the port was published, or whose allocation was
+//! replaced, would otherwise never reach the new target. TCP is unaffected, because a new
+//! connection gets a new entry.
 //!
-//! The kernel finds flows by walking through a table of up to 262,144 rows, which takes some 15 ms: so it is done on a thread
-//! beside the owner's, once for all ports that changed meanwhile.
+//! Finding the flows scans a table of up to 262,144 buckets and takes about 15 ms. The scan
+//! therefore runs on a temporary thread, once for all recently changed ports.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,14 +16,14 @@ use std::time::{Duration, Instant};
 use super::netlink::wire::{Attributes, Message, attributes, half};
 use super::netlink::{Netlink, Protocol};
 
-/// Several setups and teardowns often come together, and a walk beside a start would slow it down.
+/// Debounces setups and teardowns, and keeps the scan from competing with a task start.
 const AFTER: Duration = Duration::from_millis(250);
 
 const SUBSYSTEM: u16 = half(libc::NFNL_SUBSYS_CTNETLINK) << 8;
 const GET: u16 = SUBSYSTEM | 1;
 const DELETE: u16 = SUBSYSTEM | 2;
 
-// `CTA_*` of linux/netfilter/nfnetlink_conntrack.h.
+// `CTA_*` constants from `linux/netfilter/nfnetlink_conntrack.h`.
 const TUPLE_ORIGINAL: u16 = 1;
 const ZONE: u16 = 18;
 const FILTER: u16 = 25;
@@ -34,7 +35,7 @@ const FILTER_PROTO_NUMBER: u32 = 1 << 3;
 
 const UDP: u8 = 17;
 
-/// A flow as the kernel names it.
+/// Key of a conntrack entry.
 #[derive(Debug)]
 struct Flow {
     family: u8,
@@ -42,7 +43,7 @@ struct Flow {
     zone: Option<Vec<u8>>,
 }
 
-/// Ports whose redirection changed, and the walk that forgets their flows.
+/// Ports whose DNAT target has changed, and the thread that flushes their flows.
 #[derive(Debug, Default)]
 pub(crate) struct Redirected {
     ports: BTreeSet<u16>,
@@ -51,7 +52,7 @@ pub(crate) struct Redirected {
 }
 
 impl Redirected {
-    /// Notes that datagrams to `ports` go another way from now on.
+    /// Schedules a flush of `ports`.
     pub(crate) fn note(&mut self, ports: impl Iterator<Item = u16>, now: Instant) {
         self.ports.extend(ports);
         if !self.ports.is_empty() && self.due.is_none() {
@@ -59,12 +60,12 @@ impl Redirected {
         }
     }
 
-    /// When to begin a walk, if at all.
+    /// Returns the time of the next flush, if one is scheduled.
     pub(crate) fn due(&self) -> Option<Instant> {
         self.due
     }
 
-    /// Begins a walk in the calling thread's network namespace, when one is due and none is under way.
+    /// Starts a flush in the calling thread's network namespace, if one is due and none is running.
     pub(crate) fn begin(&mut self, now: Instant) {
         if self.due.is_none_or(|due| due > now) {
             return;
@@ -77,33 +78,33 @@ impl Redirected {
         let ports = std::mem::take(&mut self.ports);
         let walk = move || {
             if let Err(error) = forget_udp(&ports) {
-                tracing::debug!(%error, "network: old UDP flows could not be forgotten");
+                tracing::debug!(%error, "network: failed to flush stale UDP conntrack entries");
             }
         };
-        // Without a thread there are worse troubles than an old flow.
+        // Best effort: skip the flush if no thread can be spawned.
         self.walk = std::thread::Builder::new().name("conntrack".to_owned()).spawn(walk).ok();
     }
 
-    /// Waits for the walk under way.
+    /// Waits for a running flush.
     pub(crate) fn finish(self) {
         if let Some(walk) = self.walk {
-            // A panic in there has been printed, and nothing depends on it.
+            // A panic has already been printed, and nothing depends on the result.
             walk.join().unwrap_or_default();
         }
     }
 }
 
-/// Forgets every UDP flow that was sent to one of `ports`.
+/// Deletes every UDP flow whose original destination port is in `ports`.
 fn forget_udp(ports: &BTreeSet<u16>) -> io::Result<()> {
     let mut netlink = Netlink::open(Protocol::Netfilter)?;
-    // The kernel does not filter both families in one walk.
+    // A filtered dump covers only one address family.
     for family in [libc::AF_INET, libc::AF_INET6] {
         let mut flows = Vec::new();
         let ask = all_udp(half(family).to_le_bytes()[0]);
         netlink.dump(ask, |reply| flows.extend(flow_to(ports, reply.body)))?;
         for flow in flows {
             match netlink.request(flow.delete()) {
-                // It ended by itself.
+                // The entry has already expired.
                 Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
                 done => done?,
             }
@@ -112,7 +113,8 @@ fn forget_udp(ports: &BTreeSet<u16>) -> io::Result<()> {
     Ok(())
 }
 
-/// Kernels before 5.8 do not know the filter and answer with all flows, which costs time and nothing else.
+/// Builds a dump request for UDP flows. Kernels before 5.8 ignore the filter and return all flows,
+/// which is only slower.
 fn all_udp(family: u8) -> Message {
     let mut wanted = Attributes::default();
     wanted.nested(TUPLE_ORIGINAL, |tuple| {
@@ -138,7 +140,8 @@ fn flow_to(ports: &BTreeSet<u16>, body: &[u8]) -> Option<Flow> {
 }
 
 impl Flow {
-    /// Names the flow in full: a delete without a name would forget everybody's.
+    /// Builds a delete request with the full tuple. A request without one would flush the whole
+    /// table.
     fn delete(&self) -> Message {
         let mut named = Attributes::default();
         named.nested_after(TUPLE_ORIGINAL, &self.original, |_| ());

@@ -1,28 +1,32 @@
-//! ◆ Where the questions of tasks about names go.
+//! nftables rules that route tasks' DNS queries.
 //!
 //! ```text
-//! task ──► gateway, port 53 ──┬─► the agent       table `dns-…`: the kernel deletes it when the agent ends
-//!                             └─► a resolver of the host's       the main table, for as long as no agent answers
+//! task ──► gateway:53 ──┬─► the agent         table `dns-…`, deleted by the kernel when the agent exits
+//!                       └─► a host resolver   the main table, used while no agent is running
 //! ```
 //!
-//! A task knows one resolver, its gateway, and always has an answer from it: also musl's, which asks all resolvers it knows at once and
-//! believes the first, so that a second one would deny our names. Port 53 itself stays free for whoever wants it on
-//! this machine: the agent listens on another port of loopback, and only what comes from the bridge is sent there.
+//! A task has a single resolver, its gateway, which always responds. Listing a second resolver
+//! would break musl, which queries all of them in parallel and accepts the first response, even an
+//! NXDOMAIN for a service name. Port 53 on the host stays free: the agent listens on another
+//! loopback port, and only queries from the bridge are redirected to it.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::net::Ipv4Addr;
 
 use super::rules::{Chain, Element, Expression as E, Family, Hook, Map, Table, table_name};
 use super::types::Protocol;
 
-/// Where a resolver asks.
+/// The standard DNS port.
 pub const PORT: u16 = 53;
 
-/// The name of the table that ends with the agent.
+/// Returns the name of the table that is deleted when the agent exits.
 pub fn own_table_name(bridge: &str) -> String {
     format!("dns-{}", table_name(bridge))
 }
 
-/// The table that ends with the agent. It comes before the main one, and the first that redirects a connection decides.
+/// Builds the table that is deleted when the agent exits. It has priority over the main table, and
+/// the first DNAT of a connection wins.
 pub fn own_table(bridge: &str) -> Table {
     let rule = |map: Map| {
         let from = E::From(bridge.to_owned());
@@ -38,7 +42,7 @@ pub fn own_table(bridge: &str) -> Table {
     Table { counters: Vec::new(), maps: maps().to_vec(), chains: vec![chain] }
 }
 
-/// Sends what is asked at a port of the gateway to another address.
+/// Returns the TCP and UDP map elements that redirect a gateway port to another address.
 pub fn redirect(
     (gateway, port): (Ipv4Addr, u16),
     (target, target_port): (Ipv4Addr, u16),
@@ -57,11 +61,13 @@ fn maps() -> [Map; 2] {
     [map(Protocol::Tcp), map(Protocol::Udp)]
 }
 
-/// What to tell an operator whose firewall drops what tasks ask this machine.
+/// Returns instructions for a host firewall that drops tasks' DNS queries to the agent.
 pub fn advice(bridge: &str, port: u16) -> String {
     format!(
-        "another firewall on this machine drops what tasks ask it: they find the names of the world, but not those of \
-         services. With ufw: `ufw allow in on {bridge} to any port {port}`. With firewalld: `firewall-cmd --permanent \
-         --zone=trusted --add-interface={bridge}; firewall-cmd --reload`. Else accept port {port} from `{bridge}` where it drops"
+        "another firewall on this host drops DNS queries from tasks to the agent: public \
+         names resolve, but service names do not. With ufw: `ufw allow in on {bridge} to any \
+         port {port}`. With firewalld: `firewall-cmd --permanent --zone=trusted \
+         --add-interface={bridge}; firewall-cmd --reload`. Otherwise, accept port {port} from \
+         `{bridge}` in the chain that drops it"
     )
 }

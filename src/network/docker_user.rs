@@ -1,17 +1,19 @@
-//! ◆ Our rules in `DOCKER-USER`, the one chain of another program that is there for everybody.
+//! Computes the iptables commands that allow the bridge's traffic in Docker's `DOCKER-USER` chain.
 //!
-//! Docker drops whatever is forwarded and not its own, and no table of ours can overrule that. `DOCKER-USER` is asked
-//! first; Docker documents it for other people's rules, keeps it over its restarts and writes nothing into it. So where
-//! that chain exists, and packets are found to be dropped, the bridge is let through there: behind all that an
-//! operator wrote, whose word stands, and before the `RETURN` that older Dockers end it with. What may then
-//! reach the bridge is still for our own `forward` chain to say.
+//! Docker drops all forwarded traffic but its own, and another table cannot override a drop.
+//! `DOCKER-USER` is evaluated first and is documented for third-party rules, which Docker preserves
+//! across restarts. If the chain exists and the probe finds that packets are dropped, accept rules
+//! are inserted after the operator's rules, which keep precedence, and before the final `RETURN` of
+//! older Docker versions. stead's own `forward` chain still filters traffic to the bridge.
 //!
-//! The rules are known again by their comment, and go when the bridge goes. Text is as `iptables -S` writes it.
+//! The rules are identified by their comment and are removed with the bridge. Listings use the
+//! format of `iptables -S`.
+//!
+//! Pure: no I/O, clock or randomness.
 
-/// The chain.
 pub(crate) const CHAIN: &str = "DOCKER-USER";
 
-/// Lets through what comes from the bridge and what goes to it.
+/// Returns the rules that accept traffic from and to the bridge.
 fn rules(bridge: &str) -> [String; 2] {
     ["-i", "-o"].map(|way| format!("{way} {bridge} -m comment --comment stead -j ACCEPT"))
 }
@@ -25,7 +27,7 @@ fn arguments(order: &str, rule: &str) -> Vec<String> {
     order.split(' ').chain(rule.split(' ')).map(str::to_owned).collect()
 }
 
-/// What to tell iptables so that the chain, which is now as `listing` says, lets the bridge through.
+/// Returns the iptables arguments that add the rules missing from `listing`.
 pub(crate) fn admit(listing: &str, bridge: &str) -> Vec<Vec<String>> {
     let existing = existing(listing);
     let returns = existing.last().is_some_and(|rule| rule == "-j RETURN");
@@ -34,7 +36,7 @@ pub(crate) fn admit(listing: &str, bridge: &str) -> Vec<Vec<String>> {
     missing.map(|rule| arguments(&format!("-I {CHAIN} {place}"), &rule)).collect()
 }
 
-/// What to tell iptables so that nothing of ours is left in the chain.
+/// Returns the iptables arguments that delete stead's rules from `listing`.
 pub(crate) fn withdraw(listing: &str, bridge: &str) -> Vec<Vec<String>> {
     let ours = rules(bridge);
     let left = existing(listing).into_iter().filter(|rule| ours.contains(rule));

@@ -1,4 +1,4 @@
-//! ◆ What can go wrong, by what was attempted.
+//! Network error type. Pure: no I/O, clock or randomness.
 
 use std::io;
 use std::net::IpAddr;
@@ -9,148 +9,151 @@ use super::plan::PlanError;
 use super::port_owner::HeldBy;
 use super::types::Protocol;
 
-/// An error of the network room.
+/// Error from a network operation.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// The request cannot be planned.
+    /// The request is invalid or conflicts with another allocation.
     #[error(transparent)]
     Plan(PlanError),
-    /// Something outside has the port.
+    /// Another process is using the port.
     #[error(
-        "port `{label}`: {port}/{protocol} on {address} is held by {holder}; stop it or publish another port"
+        "port `{label}`: {port}/{protocol} on {address} is in use by {holder}; hint: stop \
+         that process or publish another port"
     )]
     PortHeld {
-        /// The name in the job file.
+        /// Port label in the job file.
         label: String,
-        /// The port on the host.
+        /// Host port.
         port: u16,
-        /// The transport.
+        /// TCP or UDP.
         protocol: Protocol,
         /// The address that could not be bound.
         address: IpAddr,
-        /// Who has it.
+        /// The process that is using the port.
         holder: HeldBy,
     },
     /// The port could not be bound for another reason.
-    #[error("port `{label}`: bind {port}/{protocol} on {address}")]
+    #[error("port `{label}`: failed to bind {port}/{protocol} on {address}")]
     Bind {
-        /// The name in the job file.
+        /// Port label in the job file.
         label: String,
-        /// The port on the host.
+        /// Host port.
         port: u16,
-        /// The transport.
+        /// TCP or UDP.
         protocol: Protocol,
         /// The address that could not be bound.
         address: IpAddr,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The bridge's network is somebody else's already.
+    /// The bridge's subnet overlaps an address on another link.
     #[error(
-        "subnet {subnet}: link `{link}` has {address} in it; set another `bridge_network_subnet`"
+        "subnet {subnet} overlaps address {address} on link `{link}`; hint: set a different \
+         `bridge_network_subnet`"
     )]
     SubnetInUse {
-        /// Ours.
+        /// The bridge's subnet.
         subnet: String,
-        /// The link that has an address in it.
+        /// The conflicting link.
         link: String,
-        /// That address.
+        /// The conflicting address.
         address: IpAddr,
     },
-    /// The bridge's name is somebody else's already.
-    #[error("link `{name}` is not a bridge; set another `bridge_network_name`")]
+    /// A link with the bridge's name exists but is not a bridge.
+    #[error("link `{name}` is not a bridge; hint: set a different `bridge_network_name`")]
     NotABridge {
-        /// The name.
+        /// Link name.
         name: String,
     },
-    /// Another agent on this machine made the bridge.
+    /// Another agent on this host owns the bridge.
     #[error(
-        "bridge `{name}`: the agent with pid {pid} owns it; set another `bridge_network_name` and `bridge_network_subnet`"
+        "bridge `{name}` is owned by the agent with pid {pid}; hint: set a different \
+         `bridge_network_name` and `bridge_network_subnet`"
     )]
     Owned {
-        /// Its name.
+        /// Bridge name.
         name: String,
-        /// The owner.
+        /// PID of the owning agent.
         pid: i32,
     },
-    /// The kernel takes no such link name.
-    #[error("bridge name `{0}`: a link name has 1 to 15 letters, digits, `-`, `_` or `.`")]
+    /// The bridge name is not a valid link name.
+    #[error("invalid bridge name `{0}`: expected 1 to 15 letters, digits, `-`, `_` or `.`")]
     BridgeName(String),
-    /// A namespace could not be made, opened or removed.
-    #[error("namespace `{name}`: {action}")]
+    /// Creating, opening or removing a namespace failed.
+    #[error("namespace `{name}`: failed to {action}")]
     Namespace {
-        /// Its name.
+        /// Namespace name.
         name: String,
-        /// What was attempted.
+        /// The failed operation.
         action: &'static str,
-        /// Why it failed.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// A link, address or route could not be made or removed.
-    #[error("link `{name}`: {action}")]
+    /// An operation on a link, address or route failed.
+    #[error("link `{name}`: failed to {action}")]
     Link {
-        /// Its name.
+        /// Link name.
         name: String,
-        /// What was attempted.
+        /// The failed operation.
         action: &'static str,
-        /// Why it failed.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// nftables refused.
-    #[error("nftables table `{table}`: {action}")]
+    /// An nftables operation failed.
+    #[error("nftables table `{table}`: failed to {action}")]
     Rules {
-        /// Its name.
+        /// Table name.
         table: String,
-        /// What was attempted.
+        /// The failed operation.
         action: &'static str,
-        /// Why it failed.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// A kernel setting could not be changed or put back.
-    #[error("kernel setting `{key}`: {action}")]
+    /// Setting or restoring a sysctl failed.
+    #[error("failed to {action} sysctl `{key}`")]
     Sysctl {
-        /// Its name below `/proc/sys`.
+        /// Path relative to `/proc/sys`.
         key: String,
-        /// What was attempted.
+        /// The failed operation.
         action: &'static str,
-        /// Why it failed.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The room's own thread or sockets could not be had.
-    #[error("network: {action}")]
+    /// Creating the actor's thread or sockets failed.
+    #[error("network: failed to {action}")]
     Open {
-        /// What was attempted.
+        /// The failed operation.
         action: &'static str,
-        /// Why it failed.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// Several parts of a teardown failed; the rest of it was done.
-    #[error("alloc {alloc_id}: {} parts of its network could not be removed", failures.len())]
+    /// Several teardown steps failed. The others completed.
+    #[error("alloc {alloc_id}: failed to remove {} parts of its network", failures.len())]
     Teardown {
-        /// Whose network.
+        /// Allocation ID.
         alloc_id: String,
-        /// Each failure.
+        /// Errors of the failed steps.
         failures: Vec<NetworkError>,
     },
     /// Allocations still have networks.
-    #[error("network: {0} allocations still use it")]
+    #[error("network: still in use by {0} allocations")]
     InUse(usize),
-    /// Too many requests wait.
-    #[error("network: too many requests wait; try again")]
+    /// The actor's request queue is full.
+    #[error("network: too many pending requests; retry later")]
     Busy,
-    /// The room was closed.
+    /// The actor has stopped.
     #[error("network: closed")]
     Closed,
 }
 
 impl NetworkError {
-    /// What it means to the one who asked.
+    /// Returns the error class to report to the caller.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Plan(PlanError::PortTaken { .. }) | Self::PortHeld { .. } => Kind::Conflict,

@@ -1,20 +1,23 @@
-//! ◆ The texts of `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname` of a task.
+//! Generates the contents of a task's `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname`.
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::types::{Attachment, NetworkPlan};
 
-/// Used when the host names no resolver that can be reached from a namespace: Quad9 and Cloudflare. Docker does the same with Google's.
+/// Quad9 and Cloudflare, used when no host resolver is reachable from a namespace. Docker falls
+/// back to Google's in the same way.
 const FALLBACK: [&str; 2] = ["9.9.9.9", "1.1.1.1"];
 
-/// Where systemd-resolved answers; whom it asks is in the second of the host's files.
+/// Stub addresses of systemd-resolved. Its upstream servers are in the second of
+/// [`HOST_RESOLV_CONFS`].
 const RESOLVED: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
 
-/// The host's resolver files in the order in which [`texts`] wants them.
+/// The host's `resolv.conf` files, in order of preference.
 pub const HOST_RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/// What a task finds in `/etc`.
+/// Contents of a task's generated `/etc` files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskFiles {
     /// `/etc/hosts`
@@ -25,10 +28,12 @@ pub struct TaskFiles {
     pub hostname: String,
 }
 
-/// The texts for a task of `plan`. `extra_hosts` are names with their addresses, as a driver's configuration gives
-/// them. `host_resolv_confs` are the host's resolver files, the best first: where systemd-resolved runs, its own list of upstream
-/// servers comes after `/etc/resolv.conf`, which names only a loopback address. `own_searches` are the domains in which the
-/// agent knows the names; none when it answers no questions.
+/// Generates the files for a task on the network `plan`.
+///
+/// `extra_hosts` are the name and address pairs from the driver config. `host_resolv_confs` are the
+/// contents of the host's files in order of preference: with systemd-resolved, its upstream list
+/// follows `/etc/resolv.conf`, which has only a loopback address. `service_domains` are the domains
+/// that the agent's DNS server resolves, and is empty if DNS is disabled.
 pub fn texts(
     plan: &NetworkPlan,
     extra_hosts: &[(String, IpAddr)],
@@ -42,11 +47,11 @@ pub fn texts(
     }
 }
 
-/// The resolvers that know the names of the world, as the host's files name them.
+/// Returns the host's upstream resolvers, for the agent to forward queries to.
 pub fn nameservers<'a>(host_resolv_confs: &[&'a str]) -> Vec<&'a str> {
     let known = |text: &&'a str| {
         let mut servers = parse(text).servers;
-        // One that may be told to ask the agent must not be asked by it.
+        // systemd-resolved may be configured to forward to the agent, which would create a loop.
         servers.retain(|server| !RESOLVED.contains(server));
         servers
     };
@@ -54,7 +59,8 @@ pub fn nameservers<'a>(host_resolv_confs: &[&'a str]) -> Vec<&'a str> {
     found.unwrap_or_else(|| FALLBACK.to_vec())
 }
 
-/// The first IPv4 resolver of the host that tasks reach, other than `gateway`, which sends them to it.
+/// Returns the host's first IPv4 resolver that tasks can reach, other than `gateway`, which
+/// redirects to it.
 pub fn first_reachable(host_resolv_confs: &[String], gateway: Ipv4Addr) -> Option<Ipv4Addr> {
     let servers = host_resolv_confs.iter().flat_map(|text| parse(text).servers).chain(FALLBACK);
     servers
@@ -73,7 +79,7 @@ fn hosts(plan: &NetworkPlan, extra: &[(String, IpAddr)]) -> String {
          ff02::2\tip6-allrouters\n",
     );
     let mut line = |address: IpAddr, name: &str| {
-        // An allocation for which nothing was made may have no name. Writing to a String cannot fail.
+        // An allocation without a network may have no hostname. Writing to a `String` cannot fail.
         if !name.is_empty() {
             writeln!(text, "{address}\t{name}").unwrap_or_default();
         }
@@ -86,7 +92,7 @@ fn hosts(plan: &NetworkPlan, extra: &[(String, IpAddr)]) -> String {
         line(address, &plan.hostname);
     }
     for (name, address) in extra {
-        // A name with a line break would be a second line.
+        // Skip names that could inject another line or a comment.
         if !name.is_empty()
             && !name.chars().any(|c| c.is_whitespace() || c.is_control() || c == '#')
         {
@@ -103,8 +109,8 @@ struct Resolver<'a> {
     options: Vec<&'a str>,
 }
 
-/// Nomad: a part that the `dns` block does not set comes from the host. Ours: behind the bridge, the gateway answers, and knows
-/// the names of services besides those that the host finds.
+/// As in Nomad, fields that the `dns` block omits come from the host. Unlike Nomad, in bridge mode
+/// the resolver is the gateway, which also resolves service names.
 fn resolv_conf(plan: &NetworkPlan, host: &[&str], own_searches: &[String]) -> String {
     let shares_host = matches!(plan.attachment, Attachment::Host);
     let mut chosen = Resolver::default();
@@ -160,7 +166,7 @@ fn parse(text: &str) -> Resolver<'_> {
         let mut words = line.split_whitespace();
         match words.next() {
             Some("nameserver") => resolver.servers.extend(words.next()),
-            // Of several search lines the last one counts (resolv.conf(5)).
+            // The last `search` line wins (resolv.conf(5)).
             Some("search" | "domain") => resolver.searches = words.collect(),
             Some("options") => resolver.options.extend(words),
             Some(_) | None => {}
@@ -169,7 +175,8 @@ fn parse(text: &str) -> Resolver<'_> {
     resolver
 }
 
-/// From inside a namespace: neither its own loopback nor an address that needs one of the host's links to make sense.
+/// Returns whether a resolver is reachable from a namespace: not loopback, unspecified or IPv6
+/// link-local.
 fn reachable(server: &str) -> bool {
     server.parse::<IpAddr>().is_ok_and(|address| match address {
         IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_unspecified(),
@@ -198,7 +205,7 @@ fn written(servers: &[&str], searches: &[&str], options: &[&str]) -> String {
     text
 }
 
-/// Each word with a space before it.
+/// Joins words, with a space before each.
 fn joined(words: &[&str]) -> String {
     words.iter().flat_map(|word| [" ", word]).collect()
 }
@@ -273,7 +280,7 @@ mod tests {
         let text = |dns| texts(&bridge(dns), &[], &host, &own).resolv_conf;
         let searches = "search team.service.stead service.stead lan\noptions edns0\n";
         assert_eq!(text(None), format!("nameserver 172.26.64.1\n{searches}"));
-        // Other resolvers do not know our names.
+        // Other resolvers cannot resolve service names, so the service domains are omitted.
         let dns = Dns { servers: vec!["10.0.0.53".to_owned()], ..Dns::default() };
         assert_eq!(text(Some(dns)), "nameserver 10.0.0.53\nsearch lan\noptions edns0\n");
     }

@@ -1,9 +1,11 @@
-//! ◇ Whether packets can cross this machine, found out by sending one.
+//! Detects whether the host forwards the bridge's packets, by sending a probe.
 //!
-//! Docker and ufw set the policy of their own forward chain to drop, and no chain of ours can overrule that: the
-//! kernel asks every chain. With Docker there is a way (`docker_user`); else the operator is told. Reading others' tables to find out would mean to understand them. So a probe is sent
-//! from a namespace to an address that belongs to nobody; our table counts it before and after the others' chains and drops
-//! it before it leaves. Seen but not passed means that somebody drops. Where IPv4 passes, IPv6 is tried next.
+//! Docker and ufw set the policy of their forward chains to drop, and no other chain can override
+//! that. For Docker, `docker_user` adds accept rules; otherwise the operator is warned.
+//! Interpreting other programs' rulesets would be unreliable, so a packet is sent from an
+//! allocation's namespace to an unassigned address. stead's table counts it before and after the
+//! other chains, then drops it before it leaves the host. A packet counted only before them was
+//! dropped. If IPv4 passes, IPv6 is probed next.
 
 use std::fs::File;
 use std::io;
@@ -14,11 +16,11 @@ use super::netns;
 use super::nftables::Nat;
 use super::rules::{Family, PROBE_PORT, ProbeTarget, Reach};
 
-/// When to look at the counters, in milliseconds after sending. Mostly the second look has the answer; the others are for a
-/// packet that got lost, which is then sent again.
+/// Times to poll the counters, in milliseconds after sending. The second poll usually decides. The
+/// later ones resend a lost packet.
 const LOOKS_MS: [u64; 8] = [0, 2, 20, 100, 300, 1100, 1200, 2300];
 
-/// A probe that was sent.
+/// A probe in progress.
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub(crate) family: Family,
@@ -26,27 +28,28 @@ pub(crate) struct Probe {
     sent: Instant,
     before: Counts,
     looks: usize,
-    /// The previous look saw it at the forward hook.
+    /// The previous poll saw the packet at the forward hook.
     seen: bool,
 }
 
-/// Packets counted before and after others' chains.
+/// Packet counts before and after the other programs' chains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Counts {
     seen: u64,
     passed: u64,
 }
 
-/// What a look at a probe finds.
+/// Result of polling a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// Look again when it is due.
+    /// Poll again at the due time.
     Later,
-    /// It did not get as far as the forward hook, for example because the machine has no default route.
+    /// The packet never reached the forward hook, for example because the host has no default
+    /// route.
     Unknown,
-    /// No chain objected.
+    /// No chain dropped the packet.
     Passed,
-    /// One did.
+    /// Another program's chain dropped the packet.
     Dropped,
 }
 
@@ -63,15 +66,15 @@ impl Probe {
         Ok(Self { family, namespace, sent: now, before, looks: 0, seen: false })
     }
 
-    /// When to look.
+    /// Returns the time of the next poll.
     pub(crate) fn due(&self) -> Instant {
         let last = LOOKS_MS.len() - 1;
         self.sent + Duration::from_millis(LOOKS_MS[self.looks.min(last)])
     }
 
-    /// Looks.
+    /// Reads the counters and resends the packet if it seems lost.
     pub(crate) fn look(&mut self, nat: &mut Nat) -> Look {
-        // Without counters (the table was just deleted) nothing is known.
+        // The counters are missing if the table was just deleted.
         let Ok(now) = Counts::read(nat, self.family) else { return Look::Unknown };
         let found = self.judge(now);
         if found == Look::Later
@@ -88,7 +91,8 @@ impl Probe {
         if now.passed > self.before.passed {
             return Look::Passed;
         }
-        // Both hooks are passed in one go, so what did not pass between two looks never will.
+        // A packet traverses both counters in one pass, so one that has not passed by the next poll
+        // was dropped.
         if self.seen {
             return Look::Dropped;
         }
@@ -115,7 +119,7 @@ impl Counts {
     }
 }
 
-/// What is known after a probe of `family` went so.
+/// Returns the forwarding mode after a probe of `family`.
 pub(crate) fn reach(before: Reach, family: Family, look: Look) -> Reach {
     match (family, look) {
         (_, Look::Later | Look::Unknown) => before,
@@ -126,13 +130,15 @@ pub(crate) fn reach(before: Reach, family: Family, look: Look) -> Reach {
     }
 }
 
-/// What to tell an operator whose firewall drops what our bridge sends.
+/// Returns instructions for a host firewall that drops the bridge's forwarded packets.
 pub(crate) fn advice(bridge: &str) -> String {
     format!(
-        "another firewall on this machine drops forwarded packets: tasks in bridge mode cannot reach the outside, and \
-         published ports are served by a proxy that hides client addresses. With ufw: `ufw route allow in on {bridge}; \
-         ufw route allow out on {bridge}`. With firewalld: `firewall-cmd --permanent --zone=trusted \
-         --add-interface={bridge}; firewall-cmd --reload`. Else accept `iifname {bridge}` and `oifname {bridge}` where it drops"
+        "another firewall on this host drops forwarded packets: tasks in bridge mode have no \
+         outbound connectivity, and published ports are served by a proxy that hides client \
+         addresses. With ufw: `ufw route allow in on {bridge}; ufw route allow out on \
+         {bridge}`. With firewalld: `firewall-cmd --permanent --zone=trusted \
+         --add-interface={bridge}; firewall-cmd --reload`. Otherwise, accept `iifname \
+         {bridge}` and `oifname {bridge}` in the chain that drops them"
     )
 }
 

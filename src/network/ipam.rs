@@ -1,8 +1,11 @@
-//! ◆ Addresses: the bridge's subnets and the leases in them.
+//! IP address management: the bridge's subnets and their leases.
 //!
-//! One lease is one offset, used in both families: offset 5 of `172.26.64.0/20` and `fd00::/64` is `172.26.64.5` and
-//! `fd00::5`. Offset 1 is the bridge. Leases rotate: a freed offset comes back only after all the others were
-//! used, so a neighbour's stale ARP entry or a client's old connection does not meet a newcomer.
+//! A lease is one offset, used in both families. Offset 5 of `172.26.64.0/20` and `fd00::/64` is
+//! `172.26.64.5` and `fd00::5`. Offset 1 is the bridge. Offsets are assigned round-robin, so a
+//! freed address is reused as late as possible and stale ARP entries or connections do not reach a
+//! new allocation.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -14,7 +17,7 @@ use super::types::{Address4, Address6};
 const GATEWAY: u32 = 1;
 const FIRST: u32 = 2;
 
-/// An IPv4 network, as `172.26.64.0/20`. Nomad: the same default.
+/// An IPv4 subnet, such as `172.26.64.0/20`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Subnet4 {
@@ -22,7 +25,7 @@ pub struct Subnet4 {
     prefix: u8,
 }
 
-/// An IPv6 network of at most 96 bits of prefix, as `fd12:3456:789a::/64`.
+/// An IPv6 subnet with a prefix of at most 96 bits, such as `fd12:3456:789a::/64`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Subnet6 {
@@ -30,41 +33,41 @@ pub struct Subnet6 {
     prefix: u8,
 }
 
-/// Why a text is no subnet.
+/// Error from parsing a subnet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("subnet `{text}`: {reason}")]
+#[error("invalid subnet `{text}`: {reason}")]
 pub struct SubnetError {
     text: String,
     reason: &'static str,
 }
 
 impl Subnet4 {
-    /// Nomad's default for its bridge.
+    /// Nomad's default bridge subnet.
     pub const DEFAULT: Self = Self { network: Ipv4Addr::new(172, 26, 64, 0), prefix: 20 };
-    /// The one beside it, for an agent that is only tried.
+    /// The adjacent subnet, used by `-dev` agents.
     pub const TRIAL: Self = Self { network: Ipv4Addr::new(172, 26, 80, 0), prefix: 20 };
 
-    /// The network's own address.
+    /// Returns the network address.
     pub fn network(self) -> Ipv4Addr {
         self.network
     }
 
-    /// Bits of the network.
+    /// Returns the prefix length.
     pub fn prefix(self) -> u8 {
         self.prefix
     }
 
-    /// The mask with [`Self::prefix`] bits set.
+    /// Returns the netmask.
     pub fn mask(self) -> Ipv4Addr {
         Ipv4Addr::from(mask4(self.prefix))
     }
 
-    /// The bridge's address.
+    /// Returns the bridge's address.
     pub fn gateway(self) -> Ipv4Addr {
         self.at(GATEWAY)
     }
 
-    /// Whether the two networks have an address in common.
+    /// Returns whether the two subnets share any address.
     pub fn overlaps(self, other: Ipv4Addr, prefix: u8) -> bool {
         let mask = mask4(self.prefix.min(prefix));
         u32::from(self.network) & mask == u32::from(other) & mask
@@ -74,40 +77,41 @@ impl Subnet4 {
         Ipv4Addr::from(u32::from(self.network) | offset)
     }
 
-    /// The last offset that can be leased; the one above is the broadcast address.
+    /// Returns the highest offset that can be leased, just below the broadcast address.
     fn last(self) -> u32 {
         !mask4(self.prefix) - 1
     }
 }
 
 impl Subnet6 {
-    /// A unique local network (RFC 4193) whose 40 random bits are taken from `seed`, which must stay the same on a node.
+    /// Returns a unique local subnet (RFC 4193) with 40 bits from `seed`. The seed must be stable
+    /// on a node.
     pub fn unique_local(seed: u64) -> Self {
         let random = u128::from(seed) & 0xff_ffff_ffff;
         Self { network: Ipv6Addr::from((0xfd_u128 << 120) | (random << 80)), prefix: 64 }
     }
 
-    /// The network's own address.
+    /// Returns the network address.
     pub fn network(self) -> Ipv6Addr {
         self.network
     }
 
-    /// Bits of the network.
+    /// Returns the prefix length.
     pub fn prefix(self) -> u8 {
         self.prefix
     }
 
-    /// The mask with [`Self::prefix`] bits set.
+    /// Returns the netmask.
     pub fn mask(self) -> Ipv6Addr {
         Ipv6Addr::from(mask6(self.prefix))
     }
 
-    /// The bridge's address.
+    /// Returns the bridge's address.
     pub fn gateway(self) -> Ipv6Addr {
         self.at(GATEWAY)
     }
 
-    /// Whether the two networks have an address in common.
+    /// Returns whether the two subnets share any address.
     pub fn overlaps(self, other: Ipv6Addr, prefix: u8) -> bool {
         let mask = mask6(self.prefix.min(prefix));
         u128::from(self.network) & mask == u128::from(other) & mask
@@ -196,7 +200,7 @@ impl From<Subnet6> for String {
     }
 }
 
-/// The leases of one bridge.
+/// Address leases of one bridge.
 #[derive(Debug, Clone)]
 pub struct Pool {
     v4: Subnet4,
@@ -206,18 +210,19 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Nothing leased.
+    /// Creates a pool with no leases.
     pub fn new(v4: Subnet4, v6: Option<Subnet6>) -> Self {
         Self { v4, v6, leased: BTreeSet::new(), latest: GATEWAY }
     }
 
-    /// The next free offset, or `None` when every address is leased. It is not leased yet: see [`Self::take`].
+    /// Returns the next free offset without leasing it (see [`Self::take`]), or `None` if the pool
+    /// is exhausted.
     pub fn free(&self) -> Option<u32> {
         let after = first_gap(&self.leased, self.latest.saturating_add(1), self.v4.last());
         after.or_else(|| first_gap(&self.leased, FIRST, self.latest.min(self.v4.last())))
     }
 
-    /// Leases `offset`. False when it is leased already or lies outside the subnet.
+    /// Leases `offset`. Returns `false` if it is already leased or outside the subnet.
     pub fn take(&mut self, offset: u32) -> bool {
         if !(FIRST..=self.v4.last()).contains(&offset) || !self.leased.insert(offset) {
             return false;
@@ -226,12 +231,12 @@ impl Pool {
         true
     }
 
-    /// Ends a lease; nothing happens when there is none.
+    /// Releases `offset` if it is leased.
     pub fn release(&mut self, offset: u32) {
         self.leased.remove(&offset);
     }
 
-    /// The two addresses of an offset.
+    /// Returns the IPv4 and IPv6 addresses for `offset`.
     pub fn addresses(&self, offset: u32) -> (Address4, Option<Address6>) {
         let v4 = Address4 {
             address: self.v4.at(offset),

@@ -1,14 +1,15 @@
-//! ◇ Docker's iptables, asked to let the bridge through; [`docker_user`] says where and how.
+//! Runs iptables to apply the `DOCKER-USER` rules computed by [`docker_user`].
 //!
-//! The program is used, not the kernel's interface: iptables refuses to work on a table with rules that it did not write
-//! itself, and then Docker could not either. Whoever has the chain has the program.
+//! This uses the iptables binary instead of netlink. iptables refuses to operate on a table
+//! containing rules that it did not write, which would break Docker. Any host that has the chain
+//! also has the binary.
 
 use stead_sys::command::command;
 
 use super::docker_user::{self, CHAIN};
 
-/// Both makes may be in force at once, whichever `iptables` stands for today. Merely asking the older one loads its
-/// tables into the kernel, so it is asked only where the kernel lists them already.
+/// The nft and legacy backends can be active at the same time. Merely querying the legacy one loads
+/// its kernel tables, so it is used only if the given file already lists them.
 const PROGRAMS: [(&str, Option<&str>); 4] = [
     ("iptables-nft", None),
     ("ip6tables-nft", None),
@@ -16,12 +17,12 @@ const PROGRAMS: [(&str, Option<&str>); 4] = [
     ("ip6tables-legacy", Some("/proc/thread-self/net/ip6_tables_names")),
 ];
 
-/// Lets the bridge through. Says whether anything was changed.
+/// Adds the bridge's accept rules. Returns whether anything changed.
 pub(crate) fn admit(bridge: &str) -> bool {
     change(|listing| docker_user::admit(listing, bridge))
 }
 
-/// Takes away what [`admit`] added.
+/// Removes the rules added by [`admit`].
 pub(crate) fn withdraw(bridge: &str) {
     change(|listing| docker_user::withdraw(listing, bridge));
 }
@@ -43,7 +44,7 @@ fn change(decide: impl Fn(&str) -> Vec<Vec<String>>) -> bool {
                 program,
                 order = order.join(" "),
                 done,
-                "network: Docker's chain for others"
+                "network: ran iptables on the DOCKER-USER chain"
             );
             changed |= done;
         }
@@ -51,9 +52,10 @@ fn change(decide: impl Fn(&str) -> Vec<Vec<String>>) -> bool {
     changed
 }
 
-/// What the program printed; nothing when it is not there or refuses, most often because there is no such chain.
+/// Returns the program's output, or `None` if it is not installed or fails, usually because the
+/// chain does not exist.
 fn run(program: &str, arguments: &[String]) -> Option<String> {
-    // Others may hold the lock of the tables for a moment.
+    // Wait up to 5 seconds for the xtables lock.
     let output = command(program).args(["-w", "5"]).args(arguments).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -1,22 +1,27 @@
-//! ◇ The network of a node's allocations: namespaces, the bridge, published ports.
+//! Networking for a node's allocations: namespaces, the bridge and published ports.
 //!
 //! ```text
-//! NetworkRequest ──plan ◆──► NetworkPlan ──actor──► netns, link, hold, nat      what each allocation has
-//!                   │                       │
-//!          ipam ◆, ports ◆              rules ◆ (the one table, from all plans)
+//! NetworkRequest ──plan──► NetworkPlan ──actor──► netns, link, port_reservation, nftables
+//!                   │                      │
+//!              ipam, ports               rules (one table, built from all plans)
 //! ```
 //!
-//! - [`request`], [`plan`], [`ipam`], [`ports`], [`rules`], [`dns`], [`files`], `docker_user` decide: plain data in, plain data out.
-//! - `actor` owns everything that was made, on a thread of its own; `bridge`, `netns`, `link`, `nat`, `hold`, `proxy`, `udp`,
-//!   `sysctl`, `claim`, `conntrack`, `forward`, `iptables`, `watcher` and [`holder`] are its hands. `netlink` is the wire under `link` and `nat`.
+//! - [`plan`], [`ipam`], [`ports`], [`rules`], [`dns`], `types`, `etc_files` and `docker_user` are
+//!   pure.
+//! - `actor` runs on its own thread and owns every kernel object. It acts through the remaining
+//!   modules.
 //!
-//! What lives where: the bridge (`stead0`) and the links (`vs…`) in the namespace the room was opened in; the nftables tables `inet
-//! stead` and, while an agent runs, `inet dns-stead`; namespaces as files below the runtime directory. No other program's link, table or namespace is
-//! read, changed or removed, with one exception: where Docker drops what our bridge sends, two rules are added to
-//! `DOCKER-USER`, the chain that it keeps for others, and taken away with the bridge. Running allocations keep their network when the agent ends.
+//! The bridge (`stead0`) and the veth links (`vs…`) are created in the namespace that
+//! [`Network::open`] is called from. The nftables tables are `inet stead` and, while an agent runs,
+//! `inet dns-stead`. Namespaces are bind-mounted files under the runtime directory. Running
+//! allocations keep their network when the agent stops.
 //!
-//! The room does not choose ports (the scheduler does), does not write files of a task ([`files`] only says what
-//! belongs in them), and knows no allocation but by its id. The client calls it.
+//! Other programs' links, tables and namespaces are never modified, with one exception. If Docker
+//! drops the bridge's traffic, two rules are added to its `DOCKER-USER` chain, and removed with the
+//! bridge.
+//!
+//! This crate does not choose ports (the scheduler does) or write task files, and identifies an
+//! allocation only by its ID. The client calls it.
 
 mod actor;
 mod bridge;
@@ -59,28 +64,29 @@ use tokio::sync::{oneshot, watch};
 use types::Published;
 pub use types::{Mode, NetworkPlan, NetworkRequest, PortRequest, Protocols};
 
-/// How many requests may wait. Each takes a few milliseconds.
+/// Capacity of the actor's request queue. Each request takes a few milliseconds.
 const MAILBOX: usize = 1024;
 
-/// What the room needs to know of the node.
+/// Network configuration of a node.
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
     /// The bridge's link name, at most 15 characters.
     pub bridge: String,
     /// Subnets and host networks.
     pub settings: Settings,
-    /// For namespaces and the list of changed kernel settings. It must not survive a reboot, as `/run/stead`.
+    /// Directory for namespace files and the record of changed sysctls. Must be cleared on reboot,
+    /// like `/run/stead`.
     pub runtime_dir: PathBuf,
-    /// MTU of the bridge and its links; `None` takes that of the default route's link.
+    /// MTU of the bridge and its links. `None` uses the MTU of the default route's link.
     pub mtu: Option<u32>,
-    /// The port of loopback where the agent answers questions about names; `None` when it answers none.
+    /// Loopback port of the agent's DNS server. `None` if DNS is disabled.
     pub dns_port: Option<u16>,
-    /// The host's resolver files, the best first.
+    /// The host's `resolv.conf` files, in order of preference.
     pub resolv_confs: Vec<PathBuf>,
 }
 
 impl NetworkConfig {
-    /// The defaults: bridge `stead0`, Nomad's IPv4 subnet, no IPv6.
+    /// Returns the defaults: bridge `stead0`, Nomad's IPv4 subnet and no IPv6.
     pub fn new(runtime_dir: PathBuf) -> Self {
         let settings = Settings {
             subnet_v4: ipam::Subnet4::DEFAULT,
@@ -97,12 +103,13 @@ impl NetworkConfig {
         }
     }
 
-    /// Whether an agent made something on this machine and did not come to remove it. The directory goes last.
+    /// Returns whether a previous agent left network state on this host. Cleanup removes the
+    /// checked paths last.
     pub fn is_left(&self) -> bool {
         self.netns_dir().is_dir() || self.sysctls_file().exists()
     }
 
-    /// The kernel settings that were changed, and what they were.
+    /// Path of the file that records the original values of changed sysctls.
     fn sysctls_file(&self) -> PathBuf {
         self.own_path("sysctls.json")
     }
@@ -111,7 +118,8 @@ impl NetworkConfig {
         self.own_path("netns")
     }
 
-    /// Two agents with different bridges may share the directory.
+    /// Prefixes non-default bridge names, so that agents with different bridges can share the
+    /// runtime directory.
     fn own_path(&self, name: &str) -> PathBuf {
         if self.bridge == rules::DEFAULT_BRIDGE {
             return self.runtime_dir.join(name);
@@ -120,39 +128,41 @@ impl NetworkConfig {
     }
 }
 
-/// An allocation's network as it is.
+/// State of an allocation's network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkStatus {
-    /// What was made; to be journaled, and given to [`Network::open`] after a restart.
+    /// The applied plan. Persist it and pass it to [`Network::open`] after a restart.
     pub plan: NetworkPlan,
-    /// The link inside the namespace, in bridge mode.
+    /// Interface name inside the namespace, in bridge mode.
     pub interface: Option<String>,
-    /// Its IPv4 address.
+    /// IPv4 address of that interface.
     pub address: Option<Ipv4Addr>,
-    /// Its IPv6 address.
+    /// IPv6 address of that interface.
     pub address_v6: Option<Ipv6Addr>,
-    /// The namespace that the tasks are to join; `None` is the host's.
+    /// The namespace for the tasks to join. `None` means the host's.
     pub netns: Option<PathBuf>,
-    /// Whether it was made for this question, and not before.
+    /// The network was created by this request and did not already exist.
     pub is_new: bool,
 }
 
-/// What became of the plans given to [`Network::open`].
+/// Result of restoring the plans passed to [`Network::open`].
 #[derive(Debug, Default)]
 pub struct Restored {
-    /// Allocations whose network is in force again.
+    /// Allocations whose network was recovered.
     pub adopted: Vec<String>,
-    /// Allocations whose namespace, link or address is no more: they must be set up anew, with their tasks.
+    /// Allocations whose namespace, link or address is gone. Their network and tasks must be
+    /// recreated.
     pub missing: Vec<String>,
-    /// Namespaces and links that nobody wanted.
+    /// Orphaned namespaces and links that were removed.
     pub removed: Vec<String>,
-    /// What could not be removed of what nobody wanted.
+    /// Errors from removing orphans.
     pub failures: Vec<NetworkError>,
-    /// Adopted allocations with a port that somebody else bound meanwhile.
+    /// Recovered allocations with a port that another process has bound in the meantime.
     pub unheld: Vec<(String, NetworkError)>,
 }
 
-/// Tries what bridge mode needs of the kernel, in a namespace that ends with the try. Names what it refuses.
+/// Probes the kernel features that bridge mode needs, in a temporary namespace. Returns the name
+/// and error of each missing one.
 pub fn missing_features() -> Vec<(&'static str, std::io::Error)> {
     type Try = fn() -> std::io::Result<()>;
     let tries: [(&'static str, Try); 2] = [
@@ -162,12 +172,12 @@ pub fn missing_features() -> Vec<(&'static str, std::io::Error)> {
     tries.into_iter().filter_map(|(name, work)| Some((name, netns::apart(work).err()?))).collect()
 }
 
-/// What to do about another firewall that drops what the default bridge forwards.
+/// Returns instructions for a host firewall that drops the default bridge's forwarded traffic.
 pub fn firewall_advice() -> String {
     forward_probe::advice(rules::DEFAULT_BRIDGE)
 }
 
-/// The network of this node. Cheap to clone.
+/// Handle to the node's network actor. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Network {
     requests: Arc<SyncSender<Request>>,
@@ -175,9 +185,11 @@ pub struct Network {
 }
 
 impl Network {
-    /// Opens the room in the calling thread's network namespace, takes over the networks of `plans`, and removes
-    /// what an earlier agent left behind. Makes nothing until it is needed. The sockets of published ports are
-    /// served on the calling runtime until `stop`.
+    /// Starts the actor in the calling thread's network namespace, recovers the networks in `plans`
+    /// and removes orphans left by a previous agent.
+    ///
+    /// Nothing is created until it is needed. Published ports are served on the calling runtime
+    /// until `stop` is cancelled.
     pub async fn open(
         config: NetworkConfig,
         plans: Vec<NetworkPlan>,
@@ -189,7 +201,7 @@ impl Network {
         let (ready, opened) = oneshot::channel();
         let (weak, runtime, stop) = (Arc::downgrade(&requests), Handle::current(), stop.clone());
         let work = move || {
-            // Sockets that are served and tasks that are spawned need to know their runtime.
+            // Registering sockets and spawning tasks need a runtime context.
             let _entered = runtime.enter();
             let opened = Actor::open(config, runtime.clone(), stop, weak, reach_in);
             serve(opened, plans, ready, &mailbox);
@@ -200,14 +212,15 @@ impl Network {
         Ok((Self { requests, reach }, restored))
     }
 
-    /// Makes the allocation's network: all of it, or nothing. Asking again for the same allocation gives the same.
+    /// Creates the allocation's network, and rolls back on failure. Repeating the call for an
+    /// allocation returns its existing network.
     pub async fn setup(&self, request: &NetworkRequest) -> Result<NetworkStatus, NetworkError> {
         let request = Box::new(request.clone());
         self.ask(|reply| Request::SetUp(request, reply)).await
     }
 
-    /// The node's addresses are these now, those of each interface together: published ports answer there from now on. Returns the
-    /// allocations with a port that somebody else has there.
+    /// Moves published ports to the node's current addresses, grouped by interface. Returns the
+    /// allocations whose port is already in use on a new address.
     pub async fn follow(
         &self,
         host_networks: Vec<Vec<IpAddr>>,
@@ -216,28 +229,29 @@ impl Network {
         self.ask(|reply| Request::Follow(host_networks, published, reply)).await
     }
 
-    /// Removes all of the allocation's network, also what setup never finished. May be repeated.
+    /// Removes the allocation's network, including a partial setup. Idempotent.
     pub async fn teardown(&self, alloc_id: &str) -> Result<(), NetworkError> {
         let alloc_id = alloc_id.to_owned();
         self.ask(|reply| Request::TearDown(alloc_id, reply)).await
     }
 
-    /// Removes bridge and table and puts kernel settings back, so that the machine is as it was before the first
-    /// setup. An error while an allocation has a network.
+    /// Removes the bridge and the table and restores the sysctls, returning the host to its state
+    /// before the first setup. Fails while any allocation has a network.
     pub async fn remove_all(&self) -> Result<(), NetworkError> {
         self.ask(Request::RemoveAll).await
     }
 
-    /// Whether packets cross this machine, or another program's firewall makes published ports fall back to proxies.
+    /// Watches whether packets are forwarded, or a host firewall forces published ports onto the
+    /// userland proxy.
     pub fn reach(&self) -> watch::Receiver<Reach> {
         self.reach.clone()
     }
 
-    /// Ends the room. What allocations have stays, except that their ports are no longer held.
+    /// Stops the actor. Allocations keep their networks, but their port reservations are released.
     pub async fn close(self) {
         let (reply, closed) = oneshot::channel();
         if self.send(Request::Close(reply)).is_ok() {
-            // An error means that it is closed already.
+            // An error means that the actor has already stopped.
             closed.await.unwrap_or_default();
         }
     }
@@ -259,14 +273,15 @@ impl Network {
     }
 }
 
-/// The life of the owner's thread.
+/// Main function of the actor thread.
 fn serve(
     opened: Result<Actor, NetworkError>,
     plans: Vec<NetworkPlan>,
     ready: oneshot::Sender<Result<Restored, NetworkError>>,
     mailbox: &Receiver<Request>,
 ) {
-    // Whoever opened may have gone; then the mailbox has no other end, and the owner stops at once.
+    // If the caller of `open` was cancelled, sending the result fails and the actor stops
+    // immediately.
     let mut actor = match opened {
         Ok(actor) => actor,
         Err(error) => {

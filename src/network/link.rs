@@ -1,4 +1,5 @@
-//! ◇ Links, addresses and routes over rtnetlink (rtnetlink(7)), in the namespace of the thread that opened it.
+//! Links, addresses and routes over rtnetlink(7), in the network namespace of the thread that
+//! opened the socket.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,7 +8,7 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 use super::netlink::wire::{Attributes, Message, attributes, half, text, u32_of};
 use super::netlink::{Netlink, Protocol};
 
-/// The index of `lo` in every namespace.
+/// Index of `lo` in every namespace.
 pub(crate) const LOOPBACK: u32 = 1;
 
 const CREATE_NEW: u16 = half(libc::NLM_F_CREATE | libc::NLM_F_EXCL);
@@ -15,28 +16,28 @@ const UP: u32 = libc::IFF_UP as u32;
 const RUNNING: u32 = libc::IFF_RUNNING as u32;
 const IFINFOMSG: usize = 16;
 
-// Attributes that libc does not name.
+// Attributes that libc does not define.
 const VETH_PEER: u16 = 1;
 const PORT_MODE: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 const RTA_OIF: u16 = 4;
 const RTA_TABLE: u16 = 15;
 
-/// A link as the kernel tells of it.
+/// A network link as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) index: u32,
     pub(crate) name: String,
-    /// `bridge`, `veth`, …; empty for hardware and loopback.
+    /// Link kind, such as `bridge` or `veth`. Empty for physical links and loopback.
     pub(crate) kind: String,
-    /// The bridge it is a port of.
+    /// Index of the bridge that the link is attached to.
     pub(crate) master: Option<u32>,
     pub(crate) mtu: u32,
-    /// Whether it passes packets: its operational state (RFC 2863), which follows the carrier a little later.
+    /// The operational state is up (RFC 2863). It lags slightly behind the carrier.
     pub(crate) is_running: bool,
 }
 
-/// An address and its link.
+/// An address assigned to a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LinkAddress {
     pub(crate) index: u32,
@@ -44,23 +45,23 @@ pub(crate) struct LinkAddress {
     pub(crate) prefix: u8,
 }
 
-/// A veth pair to be made.
+/// Parameters of a new veth pair.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Veth<'a> {
-    /// The host's end.
+    /// Name of the host end.
     pub(crate) name: &'a str,
-    /// The bridge it becomes a port of.
+    /// Index of the bridge to attach the host end to.
     pub(crate) bridge: u32,
     pub(crate) mtu: u32,
-    /// The other end's name.
+    /// Name of the peer end.
     pub(crate) peer: &'a str,
-    /// The peer's hardware address.
+    /// MAC address of the peer end.
     pub(crate) hardware: [u8; 6],
-    /// Where the other end is born.
+    /// Namespace in which the peer end is created.
     pub(crate) namespace: BorrowedFd<'a>,
 }
 
-/// The connection to rtnetlink.
+/// An rtnetlink connection.
 #[derive(Debug)]
 pub(crate) struct Links {
     netlink: Netlink,
@@ -92,7 +93,7 @@ impl Links {
         Ok(Self { netlink: Netlink::open(Protocol::Route)? })
     }
 
-    /// The link of this name.
+    /// Returns the link with this name, if it exists.
     pub(crate) fn find(&mut self, name: &str) -> io::Result<Option<Link>> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, name);
@@ -105,13 +106,13 @@ impl Links {
         }
     }
 
-    /// The index of the link of this name; an error when there is none.
+    /// Returns the index of the named link. Fails with ENODEV if it does not exist.
     pub(crate) fn index(&mut self, name: &str) -> io::Result<u32> {
         let found = self.find(name)?;
         found.map(|link| link.index).ok_or_else(|| io::Error::from_raw_os_error(libc::ENODEV))
     }
 
-    /// Every link of the namespace.
+    /// Lists all links in the namespace.
     pub(crate) fn all(&mut self) -> io::Result<Vec<Link>> {
         let ask = Message::new(libc::RTM_GETLINK, 0, &ifinfo(0, 0, 0, 0), &Attributes::default());
         let mut links = Vec::new();
@@ -119,7 +120,7 @@ impl Links {
         Ok(links)
     }
 
-    /// Every address of the namespace.
+    /// Lists all addresses in the namespace.
     pub(crate) fn addresses(&mut self) -> io::Result<Vec<LinkAddress>> {
         let ask = Message::new(libc::RTM_GETADDR, 0, &[0; 8], &Attributes::default());
         let mut addresses = Vec::new();
@@ -127,7 +128,7 @@ impl Links {
         Ok(addresses)
     }
 
-    /// The MTU of the link of the IPv4 default route, when there is one.
+    /// Returns the MTU of the IPv4 default route's link, if there is a default route.
     pub(crate) fn default_mtu(&mut self) -> io::Result<Option<u32>> {
         let fixed =
             [u8::try_from(libc::AF_INET).unwrap_or_default(), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -149,7 +150,8 @@ impl Links {
         Ok(self.all()?.into_iter().find(|link| link.index == index).map(|link| link.mtu))
     }
 
-    /// Makes a bridge with a hardware address of its own; else it would change with every port that comes or goes.
+    /// Creates a bridge. The explicit MAC address keeps it from changing as ports are added and
+    /// removed.
     pub(crate) fn add_bridge(&mut self, name: &str, hardware: [u8; 6]) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, name);
@@ -160,7 +162,8 @@ impl Links {
         self.request(libc::RTM_NEWLINK, CREATE_NEW, &ifinfo(0, 0, 0, 0), &wanted)
     }
 
-    /// Makes a veth pair, the host's end up and a port of the bridge. The kernel refuses to bring the other up with it.
+    /// Creates a veth pair whose host end is up and attached to the bridge. The kernel cannot bring
+    /// the peer up in the same request.
     pub(crate) fn add_veth(&mut self, veth: &Veth<'_>) -> io::Result<()> {
         let namespace = veth.namespace.as_raw_fd().cast_unsigned();
         let mut wanted = Attributes::default();
@@ -178,15 +181,15 @@ impl Links {
         self.request(libc::RTM_NEWLINK, CREATE_NEW, &ifinfo(0, 0, UP, UP), &wanted)
     }
 
-    /// Makes a link a port of a bridge.
+    /// Attaches a link to a bridge.
     pub(crate) fn join(&mut self, port: &str, bridge: u32) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, port).u32(libc::IFLA_MASTER, bridge);
         self.request(libc::RTM_NEWLINK, 0, &ifinfo(0, 0, 0, 0), &wanted)
     }
 
-    /// Lets a bridge port send a packet back where it came from, which a namespace that calls itself by its published port needs
-    /// when `br_netfilter` redirects packets inside the bridge.
+    /// Enables hairpin mode on a bridge port. A namespace needs it to reach its own published port
+    /// when `br_netfilter` applies DNAT inside the bridge.
     pub(crate) fn hairpin(&mut self, port: &str) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, port).nested(libc::IFLA_LINKINFO, |info| {
@@ -198,19 +201,18 @@ impl Links {
         self.request(libc::RTM_NEWLINK, 0, &ifinfo(0, 0, 0, 0), &wanted)
     }
 
-    /// Sets the MTU. A bridge keeps one that was set after it was made, and else takes a new one with every port.
+    /// Sets the MTU. A bridge recomputes its MTU from its ports unless it was set after creation.
     pub(crate) fn set_mtu(&mut self, index: u32, mtu: u32) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.u32(libc::IFLA_MTU, mtu);
         self.request(libc::RTM_NEWLINK, 0, &ifinfo(0, index, 0, 0), &wanted)
     }
 
-    /// Brings a link up.
     pub(crate) fn up(&mut self, index: u32) -> io::Result<()> {
         self.request(libc::RTM_NEWLINK, 0, &ifinfo(0, index, UP, UP), &Attributes::default())
     }
 
-    /// Deletes a link. Nothing happens when there is none.
+    /// Deletes a link if it exists.
     pub(crate) fn delete(&mut self, name: &str) -> io::Result<()> {
         let mut wanted = Attributes::default();
         wanted.text(libc::IFLA_IFNAME, name);
@@ -220,7 +222,7 @@ impl Links {
         }
     }
 
-    /// Adds an address, usable at once.
+    /// Adds an address, skipping IPv6 duplicate address detection.
     pub(crate) fn add_address(
         &mut self,
         index: u32,
@@ -241,7 +243,7 @@ impl Links {
         self.request(libc::RTM_NEWADDR, CREATE_NEW, &fixed, &wanted)
     }
 
-    /// Sends everything without a better route to `gateway`.
+    /// Adds a default route through `gateway`.
     pub(crate) fn add_default_route(&mut self, gateway: IpAddr) -> io::Result<()> {
         let fixed = [
             family(gateway),

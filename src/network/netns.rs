@@ -1,4 +1,4 @@
-//! ◇ Named network namespaces: a file per namespace, on which the namespace is mounted so that it lives without a process.
+//! Named network namespaces. Each is bind-mounted on a file, so that it persists without a process.
 
 use std::fs::File;
 use std::io;
@@ -12,12 +12,14 @@ use nix::sys::statfs::{FsType, fstatfs};
 use super::link::Links;
 use super::sysctl;
 
-/// `NSFS_MAGIC` of linux/magic.h: what statfs says of a namespace.
+/// `NSFS_MAGIC` from `linux/magic.h`.
 const NSFS: FsType = FsType(0x6e73_6673);
 
-/// What the kernel is told before any link exists in the namespace, so that it holds for those to come. A router
-/// advertisement of a neighbour on the bridge must not change routes; addresses are ours alone, so nothing is
-/// gained by asking whether they are taken; and, as with Docker, ports below 1024 need no privilege and `ping` no raw socket.
+/// Sysctls set before any link exists, so that new links inherit them.
+///
+/// Router advertisements from neighbours on the bridge must not change routes. Duplicate address
+/// detection is unnecessary because the agent assigns all addresses. As in Docker, ports below 1024
+/// need no privilege and `ping` needs no raw socket.
 const SYSCTLS: [(&str, &str); 6] = [
     sysctl::MIGRATE,
     ("net/ipv6/conf/default/accept_ra", "0"),
@@ -27,16 +29,16 @@ const SYSCTLS: [(&str, &str); 6] = [
     ("net/ipv4/ping_group_range", "0 2147483647"),
 ];
 
-/// A namespace that was just made.
+/// A newly created namespace.
 #[derive(Debug)]
 pub(crate) struct Made {
-    /// Keeps it, and names it when a link is born in it.
+    /// Keeps the namespace alive, and identifies it when a link is created in it.
     pub(crate) namespace: File,
-    /// Netlink inside it.
+    /// An rtnetlink connection inside the namespace.
     pub(crate) links: Links,
 }
 
-/// Makes a namespace named `path` with its loopback up. On an error nothing is left.
+/// Creates a namespace at `path` with its loopback up. Cleans up on failure.
 pub(crate) fn create(path: &Path) -> io::Result<Made> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent)?;
@@ -45,7 +47,7 @@ pub(crate) fn create(path: &Path) -> io::Result<Made> {
     let target = path.to_owned();
     let made = apart(move || {
         for (key, value) in SYSCTLS {
-            // Missing without IPv6; none is needed for the rest to work.
+            // Best effort: some keys are missing without IPv6, and none is essential.
             std::fs::write(Path::new("/proc/sys").join(key), value).unwrap_or_default();
         }
         let mut links = Links::open()?;
@@ -60,7 +62,7 @@ pub(crate) fn create(path: &Path) -> io::Result<Made> {
     made
 }
 
-/// Opens a namespace by its name; an error when the file is not a namespace.
+/// Opens a namespace. Fails if the file is not a namespace mount.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
     if fstatfs(&file)?.filesystem_type() != NSFS {
@@ -69,11 +71,12 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Lets the namespace go: it ends with its last process, and its links with it. Nothing happens when there is none.
+/// Unmounts and removes the namespace file if it exists. The kernel destroys the namespace and its
+/// links when its last process exits.
 pub(crate) fn delete(path: &Path) -> io::Result<()> {
     loop {
         match umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
-            // Something may have been mounted twice.
+            // Repeat, in case it was mounted more than once.
             Ok(()) => {}
             Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => break,
             Err(errno) => return Err(errno.into()),
@@ -85,7 +88,7 @@ pub(crate) fn delete(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The names in the directory of namespaces; none when there is no directory.
+/// Lists the namespace files in `directory`. Returns an empty list if it does not exist.
 pub(crate) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let entries = match std::fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -94,7 +97,7 @@ pub(crate) fn names(directory: &Path) -> io::Result<Vec<String>> {
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Runs `work` in the namespace.
+/// Runs `work` on a temporary thread inside `namespace`.
 pub(crate) fn inside<T: Send + 'static>(
     namespace: File,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -105,7 +108,7 @@ pub(crate) fn inside<T: Send + 'static>(
     })
 }
 
-/// Runs `work` in a new namespace that ends with it.
+/// Runs `work` on a temporary thread inside a new namespace.
 pub(crate) fn apart<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -115,15 +118,16 @@ pub(crate) fn apart<T: Send + 'static>(
     })
 }
 
-/// A thread that has entered a namespace is of no other use, so it is a fresh one and ends. Never one of the runtime's.
+/// A thread that has changed namespace cannot be reused, so this always spawns a new one and never
+/// uses the runtime's.
 fn in_fresh_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let thread = std::thread::Builder::new().name("netns".to_owned()).spawn(work)?;
-    thread.join().map_err(|_| io::Error::other("the thread in the namespace panicked"))?
+    thread.join().map_err(|_| io::Error::other("the namespace thread panicked"))?
 }
 
-/// Where a namespace of this name lies.
+/// Returns the path of the named namespace.
 pub(crate) fn path(directory: &Path, name: &str) -> PathBuf {
     directory.join(name)
 }

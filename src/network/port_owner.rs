@@ -1,4 +1,4 @@
-//! ◇ Who has a port: from the kernel's socket tables to a process and its name.
+//! Finds the process that has bound a port, using the socket tables in `/proc`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -6,28 +6,29 @@ use std::path::Path;
 
 use super::types::Protocol;
 
-/// A process that has a port.
+/// A process that has bound a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// Its name, as `ps` shows it.
+    /// Process name, as `ps` shows it.
     pub name: String,
-    /// Its id.
+    /// Process ID.
     pub pid: i32,
     /// The systemd unit it belongs to.
     pub unit: Option<String>,
 }
 
-/// What is known about who has a port.
+/// Result of looking up a port's owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HeldBy {
-    /// This process.
+    /// The owning process was found.
     Process(Holder),
-    /// A socket without a process that we can see: the kernel's own (NFS), or in another PID namespace.
+    /// No visible process owns the socket. It belongs to the kernel (NFS, for example) or to
+    /// another PID namespace.
     Unseen,
 }
 
 impl HeldBy {
-    /// Whether it is this program.
+    /// Returns whether the owner is the current process.
     pub fn is_own(&self) -> bool {
         let own = i32::try_from(std::process::id()).ok();
         matches!(self, Self::Process(holder) if Some(holder.pid) == own)
@@ -41,12 +42,12 @@ impl fmt::Display for HeldBy {
                 write!(f, "{name} (pid {pid}, {unit})")
             }
             Self::Process(Holder { name, pid, unit: None }) => write!(f, "{name} (pid {pid})"),
-            Self::Unseen => f.write_str("a process that cannot be seen from here"),
+            Self::Unseen => f.write_str("an unknown process"),
         }
     }
 }
 
-/// Finds who keeps `port` on `address` from being bound, in this thread's network namespace.
+/// Finds the process that prevents binding `port` on `address` in this thread's network namespace.
 pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> HeldBy {
     let tables: [&str; 2] = match protocol {
         Protocol::Tcp => ["tcp", "tcp6"],
@@ -62,13 +63,13 @@ pub fn find(protocol: Protocol, address: IpAddr, port: u16) -> HeldBy {
             row.in_the_way(address, port).then_some(row)
         }));
     }
-    // A listener stands in the way of everybody, other sockets only sometimes: look for its process first.
+    // A listener always conflicts and other sockets only sometimes, so try listeners first.
     inodes.sort_by_key(|row| !row.listens);
     let found = inodes.iter().find_map(|row| process_with(row.inode));
     found.map_or(HeldBy::Unseen, HeldBy::Process)
 }
 
-/// A line of `/proc/net/tcp` and its relatives (`proc_net_tcp.txt` of the kernel).
+/// A row of `/proc/net/{tcp,udp}{,6}` (see `proc_net_tcp.txt` in the kernel documentation).
 #[derive(Debug, PartialEq, Eq)]
 struct Row {
     address: IpAddr,
@@ -94,7 +95,7 @@ impl Row {
 
     fn in_the_way(&self, address: IpAddr, port: u16) -> bool {
         let wild = |a: IpAddr| a.is_unspecified();
-        // `::` takes the IPv4 side as well unless it was told not to, which the table does not say.
+        // `::` also covers IPv4 unless `IPV6_V6ONLY` is set, which the table does not show.
         let same = self.address == address
             || (wild(self.address) && (self.address.is_ipv6() || address.is_ipv4()))
             || (wild(address) && (address.is_ipv6() || self.address.is_ipv4()));
@@ -102,7 +103,7 @@ impl Row {
     }
 }
 
-/// Words of four bytes in the host's order, each printed as one number.
+/// Parses an address printed as 32-bit hexadecimal words in host byte order.
 fn parse_address(hex: &str) -> Option<IpAddr> {
     let word = |at: usize| u32::from_str_radix(hex.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
     match hex.len() {
@@ -132,7 +133,7 @@ fn process_with(inode: u64) -> Option<Holder> {
     Some(Holder { name: printable(name.trim_end()), pid, unit: unit(&groups) })
 }
 
-/// A process chooses its own name: nothing of it may move a cursor.
+/// Replaces control characters, because a process chooses its own name.
 fn printable(name: &str) -> String {
     name.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }

@@ -1,10 +1,9 @@
-//! ◇ Holding published ports: a bound socket per port and address, so that no other program can bind it by mistake
-//! and `ss` shows it.
+//! Reserves published ports by binding a socket per port and address, so that no other program
+//! binds them by mistake and `ss` lists them.
 //!
-//! The kernel redirects a packet to a published port before it looks for a socket, so these sockets see no
-//! traffic, with two exceptions that make them worth more than a placeholder: `[::1]`, which the kernel cannot
-//! redirect, and the time when another program's firewall drops forwarded packets. What arrives is passed on by
-//! [`proxy`](super::proxy).
+//! DNAT happens before the socket lookup, so these sockets normally receive nothing. There are two
+//! exceptions: traffic to `[::1]`, which the kernel cannot redirect, and all traffic while another
+//! firewall drops forwarded packets. [`proxy`](super::proxy) relays that traffic.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,10 +14,10 @@ use socket2::{Domain, Socket, Type};
 
 use super::types::{NetworkPlan, PlannedPort, Protocol, Scope};
 
-/// How many connections may wait for the proxy.
+/// Listen backlog of the proxy.
 const BACKLOG: i32 = 128;
 
-/// A port that could not be bound.
+/// Failure to bind a port.
 #[derive(Debug)]
 pub(crate) struct Refused {
     pub(crate) port: PlannedPort,
@@ -27,16 +26,16 @@ pub(crate) struct Refused {
     pub(crate) source: io::Error,
 }
 
-/// A bound socket and where in the namespace its traffic belongs.
+/// A bound socket and the port that its traffic is proxied to.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) socket: Socket,
     pub(crate) protocol: Protocol,
-    /// The port in the namespace.
+    /// Port inside the namespace.
     pub(crate) to: u16,
 }
 
-/// Binds every port of `plan`, all or none. `with_v6`: whether the host has IPv6.
+/// Binds all ports of `plan`, or none on failure. `with_v6` is whether the host has IPv6.
 pub(crate) fn bind_all(plan: &NetworkPlan, with_v6: bool) -> Result<Vec<Held>, Refused> {
     let mut held = Vec::new();
     for port in &plan.ports {
@@ -52,7 +51,7 @@ pub(crate) fn bind_all(plan: &NetworkPlan, with_v6: bool) -> Result<Vec<Held>, R
     Ok(held)
 }
 
-/// One socket on `::` covers both families.
+/// Returns the addresses to bind. One socket on `::` covers both families.
 fn addresses(scope: &Scope, with_v6: bool) -> Vec<IpAddr> {
     match scope {
         Scope::Every if with_v6 => vec![Ipv6Addr::UNSPECIFIED.into()],
@@ -73,11 +72,11 @@ fn bind(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
-    // The address may come later, when a cable is plugged in or a lease arrives.
+    // The address may be assigned later, when the link comes up or a DHCP lease arrives.
     setsockopt(&socket, IpFreebind, &true)?;
     match protocol {
         Protocol::Tcp => {
-            // Connections of an earlier holder that linger in TIME_WAIT are in nobody's way.
+            // Allow binding while a previous listener's connections are in `TIME_WAIT`.
             socket.set_reuse_address(true)?;
             socket.bind(&address.into())?;
             socket.listen(BACKLOG)?;

@@ -1,4 +1,5 @@
-//! ◆ Which allocation has which port, so that two never publish the same.
+//! Tracks which allocation publishes each port, to detect conflicts.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,15 +12,15 @@ struct Claim {
     alloc_id: String,
 }
 
-/// The ports of all plans of this node. Keyed by transport and port: the same number on two addresses, or once
-/// for TCP and once for UDP, is no conflict.
+/// Published ports of all plans on this node. The same port number on different addresses or
+/// protocols is not a conflict.
 #[derive(Debug, Clone, Default)]
 pub struct Ports {
     claims: BTreeMap<(Protocol, u16), Vec<Claim>>,
 }
 
 impl Ports {
-    /// The allocation that has `port` on an address of `scope`.
+    /// Returns the allocation that publishes `port` on any address in `scope`.
     pub fn owner(&self, protocol: Protocol, port: u16, scope: &Scope) -> Option<&str> {
         self.claims
             .get(&(protocol, port))?
@@ -28,7 +29,7 @@ impl Ports {
             .map(|claim| claim.alloc_id.as_str())
     }
 
-    /// Records every port of `plan`.
+    /// Records all ports of `plan`.
     pub fn claim(&mut self, plan: &NetworkPlan) {
         for port in &plan.ports {
             for protocol in port.protocols.each() {
@@ -38,7 +39,7 @@ impl Ports {
         }
     }
 
-    /// Forgets every port of the allocation.
+    /// Releases all ports of the allocation.
     pub fn release(&mut self, alloc_id: &str) {
         self.claims.retain(|_, claims| {
             claims.retain(|claim| claim.alloc_id != alloc_id);

@@ -1,5 +1,7 @@
-//! ◇ Passes on what arrives at a held socket: bytes for TCP, datagrams for UDP. The client's address is lost, so
-//! it is only for what the kernel cannot redirect (see [`hold`](super::hold)).
+//! Userland TCP and UDP proxy for reserved ports.
+//!
+//! The proxy hides the client's address, so it carries only the traffic that the kernel cannot
+//! redirect (see `port_reservation`).
 
 use std::collections::HashMap;
 use std::io;
@@ -15,15 +17,18 @@ use super::port_reservation::Held;
 use super::types::Protocol;
 use super::udp::{Ends, Published};
 
-/// Connections or flows of one socket at a time; more wait (TCP) or are dropped (UDP).
+/// Maximum concurrent connections or flows per socket. Beyond it, TCP clients wait and UDP
+/// datagrams are dropped.
 const LIMIT: usize = 512;
-/// How long a UDP flow may be silent, as in the kernel's connection tracking of answered flows.
+/// Idle timeout of a UDP flow. Matches conntrack's timeout for flows with replies.
 const UDP_IDLE: Duration = Duration::from_mins(2);
-/// A pause after an error that would come again at once, such as no free file descriptor.
+/// Delay after an accept error that would recur immediately, such as running out of file
+/// descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 const DATAGRAM: usize = 65_536;
 
-/// Serves `held` until `tasks` stops. `targets` are the namespace's addresses, tried in order.
+/// Proxies the reserved port until `tasks` is cancelled. `targets` are the namespace's addresses,
+/// tried in order.
 pub(crate) fn serve(held: Held, targets: &[IpAddr], tasks: &Tasks) -> io::Result<()> {
     let targets: Arc<[SocketAddr]> =
         targets.iter().map(|ip| SocketAddr::new(*ip, held.to)).collect();
@@ -49,7 +54,7 @@ async fn tcp(listener: TcpListener, targets: Arc<[SocketAddr]>, tasks: Tasks) {
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // A permit or connection that was not taken is still there the next time.
+            // Cancel-safe: an unacquired permit or unaccepted connection remains available.
             accepted = async {
                 let place = Arc::clone(&places).acquire_owned().await;
                 (place, listener.accept().await)
@@ -61,7 +66,7 @@ async fn tcp(listener: TcpListener, targets: Arc<[SocketAddr]>, tasks: Tasks) {
         };
         let (targets, stop) = (Arc::clone(&targets), stop.clone());
         tasks.spawn("proxied connection", async move {
-            // Whatever ends it, the client sees the end of its connection.
+            // Ignore errors. The client sees its connection close in every case.
             drop(stop.run_until_cancelled(relay(client, &targets)).await);
             drop(place);
         });
@@ -79,9 +84,9 @@ async fn relay(mut client: TcpStream, targets: &[SocketAddr]) -> io::Result<()> 
 async fn udp(socket: Arc<Published>, targets: Arc<[SocketAddr]>, tasks: Tasks) {
     let stop = tasks.stop_token();
     let mut flows = Flows { socket, targets, tasks, open: HashMap::new() };
-    // Waiting does not consume anything, so giving it up at a stop loses nothing.
+    // Waiting for readability is cancel-safe.
     while let Some(Ok(())) = stop.run_until_cancelled(flows.socket.readable()).await {
-        // Most published ports never see a datagram here: the buffer is made when one is waiting.
+        // Most published ports never receive a datagram here, so allocate the buffer on demand.
         let mut buffer = vec![0; DATAGRAM];
         while let Ok((length, ends)) = flows.socket.try_receive(&mut buffer) {
             flows.pass_on(ends, &buffer[..length]).await;
@@ -89,7 +94,7 @@ async fn udp(socket: Arc<Published>, targets: Arc<[SocketAddr]>, tasks: Tasks) {
     }
 }
 
-/// The clients of one published UDP port.
+/// Proxied flows of one published UDP port.
 struct Flows {
     socket: Arc<Published>,
     targets: Arc<[SocketAddr]>,
@@ -99,7 +104,7 @@ struct Flows {
 
 impl Flows {
     async fn pass_on(&mut self, ends: Ends, datagram: &[u8]) {
-        // A flow whose task has ended is ours alone.
+        // Drop flows whose reply task has exited and released its reference.
         self.open.retain(|_, flow| Arc::strong_count(flow) > 1);
         if !self.open.contains_key(&ends) {
             if self.open.len() >= LIMIT {
@@ -114,7 +119,7 @@ impl Flows {
             });
         }
         if let Some(flow) = self.open.get(&ends) {
-            // As on any network, a datagram that cannot be delivered is lost.
+            // UDP delivery is best effort.
             flow.send(datagram).await.unwrap_or_default();
         }
     }
@@ -137,7 +142,7 @@ async fn answers(flow: &UdpSocket, back: &Published, ends: &Ends) {
         loop {
             match flow.try_recv(&mut buffer) {
                 Ok(length) => back.answer(&buffer[..length], ends).unwrap_or_default(),
-                // Nobody listens in the namespace, yet.
+                // Nothing is listening in the namespace yet.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(_) => return,

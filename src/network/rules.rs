@@ -1,16 +1,19 @@
-//! ◆ The whole table `inet stead` as data. (`dns` has another one, which ends with the agent.)
+//! The nftables table `inet stead`, as data. The `dns` module defines a second table.
 //!
 //! ```text
-//! packet in ──guard──► prerouting ──► forward ──► postrouting ──► out
-//!                         │  dnat by map   │ only what the          │ masquerade: out of the bridge's network,
-//! local ──► output ───────┘                │ bridge may carry       │ loopback and hairpin into it
+//! packet in ──guard──► prerouting ──► forward ──────────────► postrouting ──► out
+//!                          │ DNAT by map  │ filters traffic       │ masquerades outbound,
+//! local ──► output ────────┘              │ to the bridge         │ loopback and hairpin traffic
 //! ```
 //!
-//! A published port is an element of a map, never a rule: one lookup however many ports there are. Each family
-//! and transport has two maps, the first keyed by address and port, the second by port for ports that are published on every address.
+//! A published port is a map element, not a rule, so the cost is one lookup for any number of
+//! ports. Each family and protocol has two maps: one keyed by address and port, and one keyed by
+//! port for ports published on all addresses.
 //!
-//! A packet that another program's chain drops is dropped, whatever we accept: nftables asks every chain at a
-//! hook. So `forward` accepts for nobody but itself, and [`Reach`] says how to live with a drop.
+//! nftables evaluates every chain at a hook, so an accept here cannot override another program's
+//! drop. [`ForwardingMode`] selects the fallback for that case.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -18,31 +21,33 @@ use super::dns;
 use super::ipam::{Subnet4, Subnet6};
 use super::types::{Attachment, NetworkPlan, Protocol, Scope};
 
-/// The name of our table, in family `inet`: `stead`, or with another bridge than the default one, a name of its own. Nobody
-/// else's is read or written.
+/// Returns the name of the `inet` table: `stead` for the default bridge, otherwise
+/// `stead-<bridge>`.
 pub fn table_name(bridge: &str) -> String {
     if bridge == DEFAULT_BRIDGE { "stead".to_owned() } else { format!("stead-{bridge}") }
 }
 
-/// The bridge's usual name.
+/// Default bridge name.
 pub const DEFAULT_BRIDGE: &str = "stead0";
 
-/// The discard port.
+/// Destination port of the forwarding probe (the discard port).
 pub const PROBE_PORT: u16 = 9;
 
-/// The probe of one family: firewalls have rules for each.
+/// Address and counters of the forwarding probe. Firewalls have separate rules per family, so each
+/// family has its own.
 #[derive(Debug, Clone, Copy)]
 pub struct ProbeTarget {
-    /// Where it is sent to; reserved for documentation (RFC 5737, RFC 3849), so no one is ever reached.
+    /// Destination address. It is reserved for documentation (RFC 5737, RFC 3849), so no real host
+    /// is reached.
     pub address: IpAddr,
-    /// Counts those that arrive at the forward hook before any other chain.
+    /// Counter of probes that reach the forward hook, before any other chain.
     pub seen: &'static str,
-    /// Counts those that no chain at the forward hook dropped.
+    /// Counter of probes that no forward chain dropped.
     pub passed: &'static str,
 }
 
 impl ProbeTarget {
-    /// That of `family`.
+    /// Returns the probe target for `family`.
     pub fn of(family: Family) -> Self {
         match family {
             Family::V4 => {
@@ -57,31 +62,31 @@ impl ProbeTarget {
     }
 }
 
-/// Whether packets can cross this machine.
+/// Data path of published ports, which depends on whether the host forwards packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// They can; a published port leads into the namespace in the kernel and the client's address is kept.
+    /// The kernel applies DNAT, which preserves the client's address.
     Forwarded,
-    /// Only those of IPv4 can. Who comes with IPv6 is served by the held sockets.
+    /// Only IPv4 is forwarded. IPv6 clients go through the userland proxy.
     ForwardedV4,
-    /// Another program's firewall drops them. Ports are served by the held sockets instead.
+    /// Another firewall drops forwarded packets. All remote clients go through the userland proxy.
     Proxied,
 }
 
-/// Numbers that go into the table.
+/// Parameters of the table.
 #[derive(Debug, Clone)]
 pub struct TableInput<'a> {
     /// Link name of the bridge.
     pub bridge: &'a str,
-    /// Its IPv4 network.
+    /// The bridge's IPv4 subnet.
     pub subnet_v4: Subnet4,
-    /// Its IPv6 network.
+    /// The bridge's IPv6 subnet.
     pub subnet_v6: Option<Subnet6>,
-    /// Whether to send packets from elsewhere into namespaces.
+    /// Selects the families for which incoming packets get DNAT.
     pub reach: Reach,
 }
 
-/// IPv4 or IPv6.
+/// IP address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
     /// IPv4
@@ -90,19 +95,19 @@ pub enum Family {
     V6,
 }
 
-/// One of the eight maps.
+/// One of the eight DNAT maps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Map {
-    /// Family of addresses in keys and targets.
+    /// Family of the addresses in keys and targets.
     pub family: Family,
-    /// Transport.
+    /// Transport protocol.
     pub protocol: Protocol,
-    /// Whether the key has the address, too.
+    /// The key includes the destination address as well as the port.
     pub by_address: bool,
 }
 
 impl Map {
-    /// All of them.
+    /// Returns all eight maps.
     pub fn all() -> impl Iterator<Item = Self> {
         [Family::V4, Family::V6].into_iter().flat_map(|family| {
             [Protocol::Tcp, Protocol::Udp].into_iter().flat_map(move |protocol| {
@@ -111,7 +116,7 @@ impl Map {
         })
     }
 
-    /// Its name in the table.
+    /// Returns the map's name in the table.
     pub fn name(self) -> &'static str {
         match (self.protocol, self.family, self.by_address) {
             (Protocol::Tcp, Family::V4, false) => "tcp4",
@@ -126,104 +131,105 @@ impl Map {
     }
 }
 
-/// One published port in one map.
+/// A map element: one published port and its DNAT target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Element {
-    /// Where it goes.
+    /// The map that contains it.
     pub map: Map,
-    /// Destination address, in maps that are keyed by address.
+    /// Destination address, in maps keyed by address.
     pub address: Option<IpAddr>,
     /// Destination port.
     pub port: u16,
-    /// The address in the namespace, of the map's family.
+    /// Target address in the namespace, of the map's family.
     pub target: IpAddr,
-    /// The port in the namespace.
+    /// Target port in the namespace.
     pub target_port: u16,
 }
 
-/// Where a chain is hooked in.
+/// Netfilter hook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hook {
-    /// On arrival, before routing.
+    /// Incoming packets, before routing.
     Prerouting,
-    /// On the way from one link to another.
+    /// Packets routed from one link to another.
     Forward,
-    /// What this machine sends.
+    /// Locally generated packets.
     Output,
-    /// On departure.
+    /// Outgoing packets, after routing.
     Postrouting,
 }
 
-/// A chain and its place.
+/// A base chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
     /// Name in the table.
     pub name: &'static str,
-    /// Where.
+    /// Hook that the chain is attached to.
     pub hook: Hook,
-    /// Smaller is earlier.
+    /// Lower values run first.
     pub priority: i32,
-    /// Type `nat` (sees the first packet of a connection) or `filter` (sees all).
+    /// `true` for type `nat`, which sees only a connection's first packet, and `false` for type
+    /// `filter`.
     pub nat: bool,
-    /// Its rules in order.
+    /// Rules, in evaluation order.
     pub rules: Vec<Vec<Expression>>,
 }
 
-/// What a rule is made of. A rule ends at the first match that fails.
+/// A match or an action. Evaluation of a rule stops at the first failed match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expression {
-    /// The packet is of this family.
+    /// Matches the address family.
     Family(Family),
-    /// The packet is of this transport.
+    /// Matches the transport protocol.
     Protocol(Protocol),
-    /// It came by this link.
+    /// Matches the input link.
     From(String),
-    /// It did not come by this link.
+    /// Matches any other input link.
     NotFrom(String),
-    /// It leaves by this link.
+    /// Matches the output link.
     To(String),
-    /// It leaves by another link.
+    /// Matches any other output link.
     NotTo(String),
-    /// The source address, masked, is this network.
+    /// Matches the source subnet.
     Source { network: IpAddr, mask: IpAddr },
-    /// The destination address, masked, is this network.
+    /// Matches the destination subnet.
     Destination { network: IpAddr, mask: IpAddr },
-    /// The destination port.
+    /// Matches the destination port.
     Port(u16),
-    /// The destination is an address of this machine.
+    /// Matches a destination address of this host.
     Local,
-    /// Its connection was redirected by a map.
+    /// Matches connections that had DNAT applied.
     Redirected,
-    /// Its connection is known.
+    /// Matches established and related connections.
     Established,
-    /// Redirects the connection to what the map says, or ends the rule when the map has no such element.
+    /// Applies DNAT from the map, or stops the rule if the map has no matching element.
     Redirect(Map),
-    /// The connection takes the address of the link it leaves by.
+    /// Rewrites the source address to that of the output link.
     Masquerade,
-    /// Adds to a named counter.
+    /// Increments a named counter.
     Count(&'static str),
-    /// This chain has no objection.
+    /// Accepts the packet in this chain.
     Accept,
-    /// The packet ends here.
+    /// Drops the packet.
     Drop,
-    /// The packet skips the rest of this chain.
+    /// Skips the rest of this chain.
     Return,
 }
 
 use Expression as E;
 
-/// Everything in the table except the elements.
+/// A table's structure, without its map elements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    /// Names of counters.
+    /// Counter names.
     pub counters: Vec<&'static str>,
-    /// The maps.
+    /// DNAT maps.
     pub maps: Vec<Map>,
-    /// The chains.
+    /// Base chains.
     pub chains: Vec<Chain>,
 }
 
-/// The table that should be there.
+/// Builds the desired table.
 pub fn table(input: &TableInput<'_>) -> Table {
     let mut chains = vec![guard(input), output(), postrouting(input), forward(input)];
     let prerouting = |rules| Chain {
@@ -246,9 +252,9 @@ pub fn table(input: &TableInput<'_>) -> Table {
     Table { counters, maps: Map::all().collect(), chains }
 }
 
-/// With `route_localnet` the kernel no longer refuses loopback addresses on the bridge, and a redirect of
-/// `127.0.0.1` would be reachable from the LAN: so nothing for loopback may come in by any other link. Nor may
-/// anybody but tasks ask the gateway for names, which would be sent on to a resolver of the host's.
+/// Drops loopback-addressed packets from any link but `lo`. With `route_localnet`, a port published
+/// on `127.0.0.1` would otherwise be reachable from the LAN. Also drops DNS queries to the gateway
+/// that do not come from tasks, which would be forwarded to a host resolver.
 fn guard(input: &TableInput<'_>) -> Chain {
     let destination = |network: [u8; 4], mask: [u8; 4]| E::Destination {
         network: network.into(),
@@ -279,7 +285,7 @@ fn redirects(maps: impl Iterator<Item = Map>) -> Vec<Vec<E>> {
 }
 
 fn output() -> Chain {
-    // IPv6 has no route_localnet: what is sent to ::1 stays with the held socket, which passes it on.
+    // IPv6 has no `route_localnet`, so traffic to `::1` goes through the userland proxy.
     let loopback = E::Destination {
         network: Ipv6Addr::LOCALHOST.into(),
         mask: Ipv6Addr::from(u128::MAX).into(),
@@ -289,7 +295,7 @@ fn output() -> Chain {
     Chain { name: "output", hook: Hook::Output, priority: -100, nat: true, rules }
 }
 
-/// Each network of the bridge with its mask.
+/// Returns the family, network address and mask of each bridge subnet.
 fn networks(input: &TableInput<'_>) -> Vec<(Family, IpAddr, IpAddr)> {
     let v4 = input.subnet_v4;
     let v4 = (Family::V4, v4.network().into(), v4.mask().into());
@@ -302,9 +308,10 @@ fn postrouting(input: &TableInput<'_>) -> Chain {
     let mut rules = Vec::new();
     for (family, network, mask) in networks(input) {
         let own = E::Source { network, mask };
-        // Out into the world.
+        // Outbound traffic.
         rules.push(vec![E::Family(family), own.clone(), E::NotTo(bridge()), E::Masquerade]);
-        // Hairpin: a namespace that reaches itself or a neighbour through a published port must see the answer come back this way.
+        // Hairpin: when a namespace reaches itself or a neighbour through a published port, the
+        // reply must return through the host.
         rules.push(vec![E::Family(family), own, E::To(bridge()), E::Redirected, E::Masquerade]);
     }
     let loopback = E::Source { network: [127, 0, 0, 0].into(), mask: [255, 0, 0, 0].into() };
@@ -312,8 +319,8 @@ fn postrouting(input: &TableInput<'_>) -> Chain {
     Chain { name: "postrouting", hook: Hook::Postrouting, priority: 100, nat: true, rules }
 }
 
-/// Only answers and published ports go into the bridge: a neighbour on the LAN that adds a route to the
-/// bridge's network does not reach what was not published.
+/// Allows only replies and published ports into the bridge, so that a LAN host with a route to the
+/// subnet cannot reach unpublished ports.
 fn forward(input: &TableInput<'_>) -> Chain {
     let to = || E::To(input.bridge.to_owned());
     let rules = vec![
@@ -325,7 +332,8 @@ fn forward(input: &TableInput<'_>) -> Chain {
     Chain { name: "forward", hook: Hook::Forward, priority: 0, nat: false, rules }
 }
 
-/// A probe is counted before and after everybody else's forward chains, and never leaves the machine.
+/// Counts a probe before and after all other forward chains, then drops it before it leaves the
+/// host.
 fn probes(input: &TableInput<'_>) -> [Chain; 2] {
     let (mut seen, mut passed) = (Vec::new(), Vec::new());
     for (family, network, mask) in networks(input) {
@@ -348,7 +356,7 @@ fn probes(input: &TableInput<'_>) -> [Chain; 2] {
     [chain("probe_seen", Hook::Forward, seen), chain("probe_passed", Hook::Postrouting, passed)]
 }
 
-/// The elements of one plan; none unless it is in bridge mode.
+/// Returns the map elements of a plan. Empty unless it is in bridge mode.
 pub fn elements(plan: &NetworkPlan) -> Vec<Element> {
     let Attachment::Bridge { v4, v6, .. } = &plan.attachment else { return Vec::new() };
     let mut elements = Vec::new();

@@ -1,8 +1,8 @@
-//! ◇ The host's kernel settings: what was changed is written down before it is changed, so that it can be put back.
+//! Changes host sysctls, recording each original value first so that it can be restored.
 //!
-//! A changed setting is put back by [`Sysctls::restore`], which the room calls only when its last trace goes, and only where the
-//! value is still the one we wrote. Forwarding is left on when other links that live on it exist (bridges,
-//! tunnels, veths of others): they may have found it on and rely on it.
+//! [`Sysctls::restore`] is called only when the bridge is removed, and restores only values that
+//! nothing else has changed since. Forwarding stays on if other bridges or tunnels exist, because
+//! their owners may rely on it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,18 +10,19 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Connections that nobody accepted yet move to the next listener of their port when theirs closes (Linux 5.14). Caddy
-/// opens a new one at each reload: without this, whoever came in that moment is turned away.
+/// Moves unaccepted connections to another listener on the same port when theirs closes (Linux
+/// 5.14). Caddy opens a new listener on each reload, and pending connections would otherwise be
+/// reset.
 pub(crate) const MIGRATE: (&str, &str) = ("net/ipv4/tcp_migrate_req", "1");
 
-/// What was there before us.
+/// Original and new value of a sysctl.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Change {
     before: String,
     ours: String,
 }
 
-/// The settings we changed since boot. The file lies in a directory that a reboot empties, as it resets the settings.
+/// Sysctls changed since boot. A reboot clears the record file, as it resets the sysctls.
 #[derive(Debug)]
 pub(crate) struct Sysctls {
     file: PathBuf,
@@ -29,7 +30,7 @@ pub(crate) struct Sysctls {
 }
 
 impl Sysctls {
-    /// Reads what an earlier agent wrote down.
+    /// Loads the changes recorded by a previous agent.
     pub(crate) fn open(file: PathBuf) -> io::Result<Self> {
         let changes = match std::fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(io::Error::other)?,
@@ -39,13 +40,13 @@ impl Sysctls {
         Ok(Self { file, changes })
     }
 
-    /// Makes `key` (as `net/ipv4/ip_forward`) have `value`. False when it had it already.
+    /// Sets `key`, such as `net/ipv4/ip_forward`. Returns `false` if it already had that value.
     pub(crate) fn set(&mut self, key: &str, value: &str) -> io::Result<bool> {
         let before = read(key)?;
         if before == value {
             return Ok(false);
         }
-        // The oldest value is the one to go back to.
+        // Keep the oldest recorded value as the one to restore.
         let change = self.changes.entry(key.to_owned());
         let change = change.or_insert_with(|| Change { before, ours: String::new() });
         value.clone_into(&mut change.ours);
@@ -54,18 +55,19 @@ impl Sysctls {
         Ok(true)
     }
 
-    /// As [`Self::set`] for a setting that this kernel may not have, and that things work without.
+    /// Like [`Self::set`], but only logs a failure. For optional sysctls that the kernel may lack.
     pub(crate) fn prefer(&mut self, (key, value): (&str, &str)) {
         if let Err(error) = self.set(key, value) {
-            tracing::debug!(%error, key, "network: a kernel setting stays as it is");
+            tracing::debug!(%error, key, "network: failed to set an optional sysctl");
         }
     }
 
-    /// Puts back every change that `wanted` agrees to and that nobody changed since. The others are forgotten.
+    /// Restores each changed sysctl that `should_restore` accepts and that still has the value set
+    /// here. Clears the record.
     pub(crate) fn restore(&mut self, wanted: impl Fn(&str) -> bool) -> io::Result<()> {
         let mut result = Ok(());
         for (key, change) in std::mem::take(&mut self.changes).into_iter().rev() {
-            // The link of a setting may be gone.
+            // A per-link sysctl is gone if the link is.
             let still_ours = read(&key).is_ok_and(|now| now == change.ours);
             if still_ours && wanted(&key) {
                 let written = write(&key, &change.before);
@@ -85,19 +87,20 @@ impl Sysctls {
     }
 }
 
-/// Whether the host has IPv6 at all.
+/// Returns whether IPv6 is enabled on the host.
 pub(crate) fn has_ipv6() -> bool {
     read("net/ipv6/conf/all/disable_ipv6").is_ok_and(|value| value == "0")
 }
 
-/// Keeps the host from speaking IPv6 on a port of a bridge, where it would take an address and tell every other port so. What passes
-/// through the port is not touched.
+/// Disables IPv6 on a bridge port's host side, where it would configure an address and multicast it
+/// to all other ports. Bridged traffic is unaffected.
 pub(crate) fn mute_ipv6(port: &str) {
-    // Missing without IPv6, and nothing depends on it.
+    // Best effort. The key is missing without IPv6.
     write(&format!("net/ipv6/conf/{port}/disable_ipv6"), "1").unwrap_or_default();
 }
 
-/// Links whose router advertisements are heeded only as long as the host forwards nothing.
+/// Returns the links with `accept_ra = 1`, which accept router advertisements only while forwarding
+/// is off.
 pub(crate) fn links_that_heed_advertisements() -> Vec<String> {
     let Ok(entries) = std::fs::read_dir("/proc/sys/net/ipv6/conf") else { return Vec::new() };
     let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());

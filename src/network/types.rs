@@ -1,22 +1,23 @@
-//! ◆ The nouns of the room: what is asked for, and what was decided.
+//! Network requests from the client, and the plans derived from them.
+//! Pure: no I/O, clock or randomness.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
-/// How an allocation is attached to the world.
+/// Network mode of an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// A network namespace with nothing but its own loopback.
+    /// A network namespace with only a loopback interface.
     None,
-    /// The host's own namespace: ports are checked, nothing is made.
+    /// The host's namespace. Ports are checked for conflicts, and nothing is created.
     Host,
-    /// A network namespace with a link into the bridge.
+    /// A network namespace with a veth link to the bridge.
     Bridge,
 }
 
-/// A transport whose ports can be published.
+/// Transport protocol of a published port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -35,7 +36,7 @@ impl std::fmt::Display for Protocol {
     }
 }
 
-/// Which transports a published port carries. Nomad: a port block always publishes both.
+/// Protocols that a port is published for. Nomad's `port` block always publishes both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocols {
@@ -43,13 +44,13 @@ pub enum Protocols {
     Tcp,
     /// UDP only.
     Udp,
-    /// Both, as Nomad does.
+    /// TCP and UDP.
     #[default]
     Both,
 }
 
 impl Protocols {
-    /// Each transport once.
+    /// Returns the individual protocols.
     pub fn each(self) -> &'static [Protocol] {
         match self {
             Self::Tcp => &[Protocol::Tcp],
@@ -59,19 +60,20 @@ impl Protocols {
     }
 }
 
-/// A port the scheduler gave to the allocation.
+/// A port that the scheduler assigned to the allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRequest {
-    /// The name in the job file.
+    /// Port label in the job file.
     pub label: String,
-    /// The host address to publish on. The unspecified address of either family means every address of both.
-    /// An address of one of [`Settings::host_networks`](super::plan::Settings) means all addresses of that network.
+    /// Host address to publish on. The unspecified address of either family selects all addresses
+    /// of both. An address in one of the [host networks](super::plan::Settings) selects all
+    /// addresses of that network.
     pub host_ip: IpAddr,
-    /// The port on the host; never 0.
+    /// Host port. Never 0.
     pub host_port: u16,
-    /// The port in the allocation's namespace; 0 means the same as `host_port`.
+    /// Port inside the allocation's namespace. 0 means the same as `host_port`.
     pub to: u16,
-    /// What to publish.
+    /// Protocols to publish.
     #[serde(default)]
     pub protocols: Protocols,
 }
@@ -84,124 +86,124 @@ pub struct Dns {
     pub servers: Vec<String>,
     /// Search domains.
     pub searches: Vec<String>,
-    /// Resolver options, e.g. `ndots:2`.
+    /// Resolver options, such as `ndots:2`.
     pub options: Vec<String>,
 }
 
-/// What an allocation wants of the network.
+/// The network that an allocation requires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkRequest {
-    /// Names the namespace, and with it everything that is made.
+    /// Allocation ID. The namespace and link names are derived from it.
     pub alloc_id: String,
-    /// How to attach.
+    /// Network mode.
     pub mode: Mode,
-    /// The host name inside; `None` means the short allocation id.
+    /// Hostname inside the namespace. `None` means the short allocation ID.
     pub hostname: Option<String>,
-    /// The `dns` block, when there is one.
+    /// The `dns` block, if any.
     pub dns: Option<Dns>,
-    /// Ports with their host side already chosen.
+    /// Ports, with their host side already assigned.
     pub ports: Vec<PortRequest>,
 }
 
-/// Where the ports of an allocation are to answer now.
+/// Current host addresses of an allocation's ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Published {
-    /// The allocation.
+    /// Allocation ID.
     pub alloc_id: String,
-    /// An address of the node for each port, by the port's label.
+    /// Port label and host address pairs.
     pub ports: Vec<(String, IpAddr)>,
 }
 
-/// Where on the host a port is published.
+/// Host addresses that a port is published on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
-    /// Every address of the host, of both families.
+    /// All addresses of both families.
     Every,
-    /// These addresses only.
+    /// Only the listed addresses.
     At(Vec<IpAddr>),
 }
 
-/// A port with everything decided.
+/// A fully resolved port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedPort {
-    /// The name in the job file.
+    /// Port label in the job file.
     pub label: String,
-    /// Where it is published.
+    /// Host addresses that it is published on.
     pub scope: Scope,
-    /// The port on the host.
+    /// Host port.
     pub host_port: u16,
-    /// The port in the namespace.
+    /// Port inside the namespace.
     pub to: u16,
-    /// What is published.
+    /// Protocols to publish.
     pub protocols: Protocols,
 }
 
-/// An IPv4 address on the bridge's network.
+/// An IPv4 address in the bridge's subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address4 {
     /// The allocation's address.
     pub address: Ipv4Addr,
-    /// Bits of the network.
+    /// Prefix length.
     pub prefix: u8,
     /// The bridge's address.
     pub gateway: Ipv4Addr,
 }
 
-/// An IPv6 address on the bridge's network.
+/// An IPv6 address in the bridge's subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address6 {
     /// The allocation's address.
     pub address: Ipv6Addr,
-    /// Bits of the network.
+    /// Prefix length.
     pub prefix: u8,
     /// The bridge's address.
     pub gateway: Ipv6Addr,
 }
 
-/// How the allocation is attached, with every name and number decided.
+/// An allocation's network mode, with all names and addresses resolved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "mode", rename_all = "lowercase")]
 pub enum Attachment {
-    /// Nothing to make.
+    /// Host networking.
     Host,
-    /// A namespace of this name, without links.
+    /// A namespace with only a loopback interface.
     None {
-        /// File name below the directory of namespaces.
+        /// File name in the namespace directory.
         netns: String,
     },
-    /// A namespace of this name with a link into the bridge.
+    /// A namespace with a veth link to the bridge.
     Bridge {
-        /// File name below the directory of namespaces.
+        /// File name in the namespace directory.
         netns: String,
-        /// The host's end of the link.
+        /// Name of the veth pair's host end.
         veth: String,
-        /// Position in the subnets, which is what is leased.
+        /// Leased offset in the subnets.
         offset: u32,
-        /// IPv4 side.
+        /// IPv4 configuration.
         v4: Address4,
-        /// IPv6 side, when the node has IPv6.
+        /// IPv6 configuration, if the node has IPv6.
         v6: Option<Address6>,
     },
 }
 
-/// All that setup will make, and teardown remove. It survives a restart in the client's journal.
+/// Everything that setup creates and teardown removes. The client persists it across restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkPlan {
-    /// Whose it is.
+    /// Allocation ID.
     pub alloc_id: String,
-    /// How it is attached.
+    /// Mode, names and addresses.
     pub attachment: Attachment,
-    /// Host name inside.
+    /// Hostname inside the namespace.
     pub hostname: String,
     /// The `dns` block.
     pub dns: Option<Dns>,
-    /// Published ports (bridge), or ports the tasks will bind themselves (host).
+    /// Published ports in bridge mode, or the ports that the tasks bind themselves in host mode.
     pub ports: Vec<PlannedPort>,
 }
 
 impl NetworkPlan {
-    /// The name of the namespace, unless the allocation lives in the host's.
+    /// Returns the namespace name, or `None` in host mode.
     pub fn netns(&self) -> Option<&str> {
         match &self.attachment {
             Attachment::Host => None,
@@ -209,7 +211,7 @@ impl NetworkPlan {
         }
     }
 
-    /// The IPv4 address inside, in bridge mode.
+    /// Returns the allocation's IPv4 address, in bridge mode.
     pub fn address(&self) -> Option<Ipv4Addr> {
         match &self.attachment {
             Attachment::Host | Attachment::None { .. } => None,
@@ -217,7 +219,7 @@ impl NetworkPlan {
         }
     }
 
-    /// The IPv6 address inside, in bridge mode on a node with IPv6.
+    /// Returns the allocation's IPv6 address, in bridge mode on a node with IPv6.
     pub fn address_v6(&self) -> Option<Ipv6Addr> {
         match &self.attachment {
             Attachment::Host | Attachment::None { .. } => None,

@@ -1,5 +1,5 @@
-//! ◇ A published UDP socket that knows which of the host's addresses a datagram was sent to, and answers from that
-//! one: a client drops an answer from another address.
+//! A UDP listener that records each datagram's destination address and replies from it. Clients
+//! drop replies from any other address.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
@@ -13,14 +13,14 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// Who sent a datagram, and to which address of the host.
+/// Source of a datagram, and the host address it was sent to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Ends {
     pub(crate) client: SocketAddr,
     local: IpAddr,
 }
 
-/// The socket. On an IPv6 socket, IPv4 addresses are of the mapped form.
+/// A UDP socket with packet info enabled. An IPv6 socket reports IPv4 addresses in mapped form.
 #[derive(Debug)]
 pub(crate) struct Published {
     socket: UdpSocket,
@@ -42,14 +42,14 @@ impl Published {
         self.socket.readable().await
     }
 
-    /// A datagram that is there already.
+    /// Receives a datagram without waiting.
     pub(crate) fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
         self.socket.try_io(Interest::READABLE, || {
             if self.is_v6 { self.receive_v6(buffer) } else { self.receive_v4(buffer) }
         })
     }
 
-    /// Answers. As on any network, what cannot be sent now is lost.
+    /// Sends a reply without waiting. Fails if the socket is not writable.
     pub(crate) fn answer(&self, datagram: &[u8], ends: &Ends) -> io::Result<()> {
         self.socket.try_io(Interest::WRITABLE, || {
             let fd = self.socket.as_raw_fd();
@@ -66,7 +66,7 @@ impl Published {
                 }
                 (SocketAddr::V6(client), IpAddr::V6(local)) => {
                     let ipi6_addr = libc::in6_addr { s6_addr: local.octets() };
-                    // A link-local address needs its link; the others find theirs by the routes.
+                    // A link-local client needs the interface index. Other addresses are routed.
                     let info = libc::in6_pktinfo { ipi6_addr, ipi6_ifindex: client.scope_id() };
                     let info = [ControlMessage::Ipv6PacketInfo(&info)];
                     sendmsg(fd, &data, &info, flags, Some(&SockaddrIn6::from(client)))?;

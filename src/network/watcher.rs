@@ -1,4 +1,5 @@
-//! ◇ Hears what happens in nftables and tells the owner when another program did it. A hint, never a decision.
+//! Watches nftables notifications and notifies the actor of changes made by other programs. The
+//! actor decides whether to repair.
 
 use std::io;
 use std::sync::mpsc::{SyncSender, TrySendError};
@@ -13,34 +14,34 @@ use super::actor::Request;
 use super::netlink::Notifications;
 use super::nftables::Foreign;
 
-/// Changes come in bursts; and a program that undoes each of our repairs at once must not make us spin.
+/// Debounces bursts of changes, and prevents a busy loop with a program that reverts every repair.
 const SETTLE: Duration = Duration::from_millis(50);
 const BUFFER: usize = 16 * 1024;
 
-/// What is ours.
+/// Identifies this agent's table and changes.
 #[derive(Debug, Clone)]
 pub(crate) struct Own {
-    /// The netlink port of our changes.
+    /// Netlink port ID from which this agent sends changes.
     pub(crate) port: u32,
-    /// The name of our table.
+    /// Table name.
     pub(crate) table: String,
 }
 
-/// Watches the namespace of the calling thread.
+/// Starts watching the calling thread's network namespace.
 pub(crate) fn start(tasks: &Tasks, own: Own, owner: Weak<SyncSender<Request>>) -> io::Result<()> {
     let notifications = readable(Notifications::nftables()?)?;
     let stop = tasks.stop_token();
     tasks.spawn("watch", async move {
-        // Nothing is lost when a wait is given up: what was not read is still in the socket.
+        // Cancel-safe: unread notifications stay in the socket.
         stop.run_until_cancelled(watch(notifications, own, owner)).await.unwrap_or_default();
     });
     Ok(())
 }
 
-#[expect(unsafe_code, reason = "tokio cannot know that a type keeps its file descriptor")]
+#[expect(unsafe_code, reason = "`AsyncFd` registration requires the descriptor to stay open")]
 fn readable(notifications: Notifications) -> io::Result<AsyncFd<Notifications>> {
-    // SAFETY: `Notifications` owns one descriptor that it neither closes nor replaces before it is dropped, and
-    // `as_raw_fd` returns that one every time.
+    // SAFETY: `Notifications` owns one descriptor, never closes or replaces it before being
+    // dropped, and always returns it from `as_raw_fd`.
     let registered = unsafe { AsyncFd::register_with_interest(notifications, Interest::READABLE) };
     registered.map_err(io::Error::from)
 }
@@ -70,12 +71,12 @@ fn drain(notifications: &Notifications, own: &Own) -> Foreign {
             Ok(Some(datagram)) => seen = seen.and(Foreign::read(datagram, own.port, &own.table)),
             Ok(None) => return seen,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            // Too much happened to be told: anything may have.
+            // Notifications were lost, so assume that anything may have changed.
             Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
                 seen = Foreign { ours: true, any: true };
             }
             Err(error) => {
-                tracing::warn!(%error, "network: nftables cannot be watched");
+                tracing::warn!(%error, "network: failed to read nftables notifications");
                 return seen;
             }
         }

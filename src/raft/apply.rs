@@ -1,29 +1,30 @@
-//! What the commands of an entry do to a state, once they are agreed on or ahead of that.
+//! Applies the commands of a log entry to a state, after commit or speculatively.
 //!
-//! A lone writer waits for the disk and then for the state machine. [`apply()`] decides by the state and the command alone, and a
-//! state is copied for next to nothing: so it may run on a copy while the disk syncs (speculative execution). Nobody sees the copy
-//! unless the entry is committed and follows the very state that was copied.
+//! A single writer would wait for the fsync and then for the state machine. [`apply()`] depends
+//! only on the state and the command, and cloning a state is cheap, so it can run on a copy during
+//! the fsync. The copy is published only if the entry commits and directly follows the state that
+//! was copied.
 
 use std::sync::Arc;
 
 use stead_model::Index;
 use stead_state::{Change, Command, EventBatch, Reply, State, apply};
 
-/// What became of each command of a batch, and the state's index afterwards.
+/// The state index and the reply for each command of a batch.
 #[derive(Debug, Clone, Default)]
 pub struct Answers(pub(crate) Vec<(Index, Reply)>);
 
-/// What a few entries changed.
+/// Rows and events changed by one or more entries.
 #[derive(Default)]
 pub(crate) struct Effects {
     pub(crate) changes: Vec<Change>,
     pub(crate) batches: Vec<EventBatch>,
-    /// Whether a snapshot took the place of all rows.
+    /// Whether a snapshot restore replaced all rows.
     pub(crate) is_replaced: bool,
 }
 
 impl Effects {
-    /// Applies `commands` to `state` and adds what they changed.
+    /// Applies `commands` to `state` and accumulates their changes.
     pub(crate) fn apply(&mut self, state: &mut State, commands: Vec<Command>) -> Answers {
         let answers = commands.into_iter().map(|command| {
             let index = state.index().saturating_add(1);
@@ -37,7 +38,7 @@ impl Effects {
     }
 }
 
-/// What would become of `base` by commands that are not agreed on yet.
+/// The result of applying uncommitted commands to a copy of `base`.
 pub(crate) struct Speculation {
     pub(crate) base: Arc<State>,
     pub(crate) state: State,
@@ -52,8 +53,9 @@ impl Speculation {
         Self { base, state, effects, answers }
     }
 
-    /// Whether it holds after the snapshot `published` and what was applied `since`. An equal index would not do: the snapshot of
-    /// another cluster may have it.
+    /// Returns whether the speculation started from `published` and nothing has been applied
+    /// `since`. Comparing indexes is not enough, because a snapshot from another cluster may have
+    /// the same index.
     pub(crate) fn holds(&self, published: &Arc<State>, since: &Effects) -> bool {
         Arc::ptr_eq(&self.base, published) && since.batches.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The commands of one entry of the log, and their text.
+//! The commands of one log entry, with their JSON encoding.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,29 +7,30 @@ use stead_state::{Command, State};
 
 use super::apply::Speculation;
 
-/// Commands that become one entry of the log. Shared between the cache, the writer and the state machine.
+/// Commands that form one log entry. Shared by the log cache, the log writer and the state machine.
 #[derive(Clone)]
 pub struct Batch(Arc<Inner>);
 
 struct Inner {
-    /// Until they are applied. The log and the other servers need only the text.
+    /// Present until the batch is applied. The log and the other servers need only `text`.
     work: Mutex<Option<Work>>,
-    /// Empty where nothing is written.
+    /// Empty if the log is in memory only.
     text: String,
-    /// How many commands it has.
+    /// Number of commands.
     count: usize,
 }
 
-/// What a batch has for the state machine.
+/// A batch's input to the state machine.
 pub(crate) enum Work {
     /// Commands to apply.
     Due(Vec<Command>),
-    /// What they did to a copy.
+    /// The result of applying the commands speculatively to a copy of the state.
     Ahead(Box<Speculation>),
 }
 
 impl Batch {
-    /// A batch of commands and their texts in the log; the texts may be left out where nothing is written.
+    /// Builds a batch from commands and their JSON encodings. `texts` may be empty for an in-memory
+    /// log.
     pub(crate) fn new(commands: Vec<Command>, texts: &[String]) -> Self {
         let length = texts.iter().map(|text| text.len() + 1).sum::<usize>() + 1;
         let mut text = String::with_capacity(length);
@@ -43,7 +44,7 @@ impl Batch {
         Self::of(commands, text)
     }
 
-    /// A batch as the log has it.
+    /// Parses a batch from its form in the log.
     pub(crate) fn parse(text: String) -> Result<Self, serde_json::Error> {
         let commands = commands_of(&text)?;
         Ok(Self::of(commands, text))
@@ -62,8 +63,10 @@ impl Batch {
         self.0.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies the commands to a copy of `base`, unless the state machine has them already. One that asks meanwhile waits, for less
-    /// time than it would take itself. The commands are used up, so nothing is done without a text to read them from again.
+    /// Applies the commands to a copy of `base`, unless the state machine has already taken them.
+    ///
+    /// A concurrent `take` blocks, but for less time than applying the commands itself would need.
+    /// Speculation consumes the commands, so a batch without JSON to reparse is skipped.
     pub(crate) fn speculate(&self, base: Arc<State>) {
         if self.text().is_empty() {
             return;
@@ -74,8 +77,11 @@ impl Batch {
         }
     }
 
-    /// For the state machine: the speculation if it `holds`, else the commands. They are freed while the processor still has them
-    /// at hand. A second time they are read from the text; a log without texts ends with its state machine, and has no second time.
+    /// Returns the speculative result if it is still valid, otherwise the commands.
+    ///
+    /// The commands are moved out, so that they are freed while still in the CPU cache. A second
+    /// call reparses the JSON. An in-memory log has no JSON, but it never outlives its state
+    /// machine, so there is no second call.
     pub(crate) fn take(
         &self,
         holds: impl FnOnce(&Speculation) -> bool,
@@ -88,14 +94,15 @@ impl Batch {
         }
     }
 
-    /// The text in the log: an array of commands.
+    /// Returns the form stored in the log: a JSON array of commands.
     pub(crate) fn text(&self) -> &str {
         &self.0.text
     }
 }
 
 fn commands_of(text: &str) -> Result<Vec<Command>, serde_json::Error> {
-    // As bytes, as requests are read: the reader of every noun is compiled once.
+    // Parse from bytes, as the HTTP layer does, so that each type's deserializer is compiled only
+    // once.
     serde_json::from_slice(text.as_bytes())
 }
 

@@ -1,4 +1,4 @@
-//! How a server of the cluster is opened.
+//! Configuration of a Raft server.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,25 +6,25 @@ use std::sync::Arc;
 use super::net::Transport;
 use super::types::Member;
 
-/// How a server of the cluster is opened.
+/// Configuration of a Raft server.
 #[derive(Debug, Clone)]
 pub struct RaftConfig {
-    /// Where the log and the state are kept.
+    /// Location of the log and the state.
     pub storage: Storage,
-    /// How others know this server.
+    /// This server's record in the membership.
     pub member: Member,
-    /// What happens when it belongs to no cluster yet.
+    /// Behaviour when the server is not in a cluster yet.
     pub bootstrap: Bootstrap,
-    /// How long servers wait for each other.
+    /// Heartbeat, election and proposal timeouts.
     pub timing: Timing,
-    /// How much of the log is kept.
+    /// Snapshot and log retention thresholds.
     pub retention: Retention,
-    /// How it reaches the others.
+    /// Network to the other servers.
     pub transport: Arc<dyn Transport>,
 }
 
 impl RaftConfig {
-    /// A server that is a cluster of its own, in memory only: for `-dev` and tests.
+    /// Returns the configuration of an in-memory single-server cluster, for `-dev` and tests.
     pub fn in_memory() -> Self {
         Self {
             storage: Storage::Memory,
@@ -37,30 +37,32 @@ impl RaftConfig {
     }
 }
 
-/// Where the log and the state are kept.
+/// Location of the log and the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Storage {
-    /// Nowhere: all is gone when the process ends.
+    /// In memory. Everything is lost when the process exits.
     Memory,
-    /// In `raft.db` and `state.db` in this directory, which is made when it is not there.
+    /// In `raft.db` and `state.db` in this directory, which is created if missing.
     Directory(PathBuf),
 }
 
-/// What happens when a server belongs to no cluster yet. After the first time it has no effect.
+/// Behaviour of a server that is not in a cluster yet. Ignored once it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// It becomes a cluster of its own (`bootstrap_expect = 1`).
+    /// Bootstrap a single-server cluster (`bootstrap_expect = 1`).
     Alone,
-    /// It waits for [`super::RaftHandle::bootstrap`], or for a leader that takes it in.
+    /// Wait for [`super::RaftHandle::bootstrap`], or for a leader to add this server.
     Wait,
 }
 
-/// How much of the log is kept, in entries.
+/// Log retention, in entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// After so many the state is made safe, and the log before it may go …
+    /// Entries between snapshots. A snapshot syncs the state, so that the log before it can be
+    /// purged.
     pub snapshot_every: u64,
-    /// … but for so many, for servers that were away for a moment; others get a snapshot.
+    /// Entries kept before the snapshot for followers that lag briefly. Followers further behind
+    /// receive a snapshot.
     pub kept_entries: u64,
 }
 
@@ -70,19 +72,19 @@ impl Default for Retention {
     }
 }
 
-/// How long servers wait for each other, in milliseconds. A server that is alone waits for nobody.
+/// Raft timeouts, in milliseconds. A single server does not wait for any of them.
 ///
-/// A leader that is gone is replaced after `election_max_ms`, for so long the others keep their word to it, and a time between
-/// the two: with the default that is less than two seconds.
+/// Replacing a lost leader takes `election_max_ms` for its lease to expire, plus one random
+/// election timeout. With the defaults that is less than two seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two signs of life of a leader.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// Without a sign of life for at least so long, a server asks to become the leader.
+    /// Minimum time without a heartbeat before a server starts an election.
     pub election_min_ms: u64,
-    /// The most of that; the actual time is random, so that two rarely ask at once.
+    /// Maximum of that time. The actual timeout is random, which makes split votes rare.
     pub election_max_ms: u64,
-    /// How long a proposal waits for a quorum before it is called unavailable.
+    /// Time a proposal waits for a quorum before it fails as unavailable.
     pub propose_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! ◇ Whether the log's disk has room for something new.
+//! Checks whether the log's disk has free space for new data.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,18 +7,20 @@ use std::time::Instant;
 use stead_sys::clock;
 use stead_sys::fs::room;
 
-/// With less room nothing new is taken: what frees room has to be written, too.
+/// Below this, commands that add data are rejected. Commands that free space must still be
+/// writable.
 const LEAST: u64 = 4 << 20;
-/// For so many milliseconds an answer is good: finding it out takes as long as many a request.
+/// Time a result is cached. The system call costs as much as a typical request.
 const GOOD_FOR: u128 = 10;
 
-/// The disk of a log.
+/// Cached free-space check of the log's disk.
 #[derive(Debug)]
 pub(crate) struct Room {
-    /// None for a log in memory.
+    /// `None` for an in-memory log.
     directory: Option<PathBuf>,
     opened: Instant,
-    /// When it was looked at last, counted from 1 in steps of [`GOOD_FOR`], and in the lowest bit whether it was full.
+    /// Time of the last check in units of [`CACHE_TTL_MS`], counted from 1, shifted left by one.
+    /// The lowest bit is set if the disk was full.
     seen: AtomicU64,
 }
 
@@ -27,7 +29,8 @@ impl Room {
         Self { directory, opened: clock::monotonic(), seen: AtomicU64::new(0) }
     }
 
-    /// Whether too little is left. Where that cannot be found out, writing will tell.
+    /// Returns whether too little space is left. If the free space is unknown, the write itself
+    /// reports the failure.
     pub(crate) fn is_full(&self) -> bool {
         let Some(directory) = &self.directory else { return false };
         let step = self.opened.elapsed().as_millis() / GOOD_FOR + 1;

@@ -1,4 +1,4 @@
-//! What can go wrong, by what was attempted.
+//! Errors of opening a server, proposing a command and handling an RPC.
 
 use std::path::PathBuf;
 
@@ -7,15 +7,15 @@ use stead_sys::error::Kind;
 
 use super::leadership::Peer;
 
-/// Why a server could not be opened.
+/// Failure to open a Raft server.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The directory could not be made.
-    #[error("raft directory `{}`: create", path.display())]
+    /// The directory could not be created.
+    #[error("failed to create raft directory `{}`", path.display())]
     Directory {
-        /// Which.
+        /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
@@ -25,26 +25,26 @@ pub enum OpenError {
     /// The state could not be opened.
     #[error(transparent)]
     State(DiskError),
-    /// Those that are left could not go on alone.
-    #[error("recover the cluster")]
+    /// A forced recovery failed.
+    #[error("failed to recover the cluster")]
     Recovery {
-        /// Why.
+        /// The underlying error.
         #[source]
         source: super::recovery::RecoveryError,
     },
-    /// The timing makes no sense.
-    #[error("raft timing: {0}")]
+    /// The timeouts are inconsistent.
+    #[error("invalid raft timing: {0}")]
     Timing(String),
-    /// openraft would not start.
-    #[error("raft: start: {0}")]
+    /// openraft failed to start.
+    #[error("failed to start raft: {0}")]
     Start(String),
-    /// The cluster of one could not be made.
-    #[error("raft: bootstrap: {0}")]
+    /// The initial membership could not be written.
+    #[error("failed to bootstrap raft: {0}")]
     Bootstrap(String),
 }
 
 impl OpenError {
-    /// What it means to who asked.
+    /// Returns the error class.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Timing(_) | Self::Recovery { .. } => Kind::Invalid,
@@ -56,53 +56,55 @@ impl OpenError {
     }
 }
 
-/// Why a proposal was not agreed on. That the state machine refused it is no error but a reply.
+/// Failure to commit a proposal. A rejection by the state machine is a reply, not an error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another server leads, or none.
-    #[error("this server does not lead{}", leader.as_ref().map(|l| format!("; `{}` does", l.member.name)).unwrap_or_default())]
+    /// This server is not the leader.
+    #[error("this server is not the leader{}", leader.as_ref().map(|l| format!("; the leader is `{}`", l.member.name)).unwrap_or_default())]
     NotLeader {
-        /// Who does, when that is known.
+        /// The leader, if known.
         leader: Option<Peer>,
     },
-    /// More proposals wait than are taken.
-    #[error("too many proposals wait; try again")]
+    /// The proposal queue is full.
+    #[error("too many pending proposals; retry later")]
     Busy,
-    /// No quorum answers. It was not, and perhaps yet will be, agreed on.
+    /// No quorum is reachable. The proposal may still commit later.
     #[error("no quorum: {reason}")]
     Unavailable {
-        /// What is known of it, and the way out.
+        /// The known cause and its remedy.
         reason: String,
     },
     /// The log's disk is full.
     #[error(
-        "the disk with the server's data is full, or takes no writes: free some space, and it goes on by itself; jobs can be stopped, variables \
-         purged and garbage collected meanwhile"
+        "the server's data disk is full or rejects writes; hint: free some space and the \
+         server resumes automatically; stopping jobs, purging variables and garbage \
+         collection still work"
     )]
     NoSpace,
-    /// The log's disk takes no writes, for another reason.
+    /// The log's disk rejects writes for another reason.
     #[error(
-        "the disk with the server's data takes no writes (the agent's log has the reason): mend it, and it goes on by itself"
+        "the server's data disk rejects writes; hint: see the agent log for the cause; the \
+         server resumes automatically once the disk is repaired"
     )]
     NoWrites,
-    /// The leader changed while it was under way: it may or may not have been agreed on.
-    #[error("the leader changed; look whether it was done before trying again")]
+    /// Leadership changed while the proposal was in flight. It may or may not have committed.
+    #[error("leadership changed; hint: check whether the request took effect before retrying")]
     Unknown,
-    /// The command has no text.
-    #[error("the command cannot be written: {0}")]
+    /// The command could not be serialized.
+    #[error("failed to encode the command: {0}")]
     Invalid(String),
-    /// This server has stopped, or must.
+    /// Raft was shut down or hit a fatal error.
     #[error("raft has stopped: {0}")]
     Stopped(String),
 }
 
 impl ProposeError {
-    /// No quorum; the server adds what it knows.
+    /// Returns `Unavailable` without a reason. `RaftHandle` fills it in.
     pub(crate) fn no_quorum() -> Self {
         Self::Unavailable { reason: String::new() }
     }
 
-    /// What it means to who asked.
+    /// Returns the error class.
     pub fn kind(&self) -> Kind {
         match self {
             Self::NotLeader { .. } | Self::Unavailable { .. } => Kind::Unavailable,
@@ -114,83 +116,84 @@ impl ProposeError {
     }
 }
 
-/// Why another server's call was not answered.
+/// Failure to handle a Raft RPC from another server.
 #[derive(Debug, thiserror::Error)]
 pub enum RpcError {
-    /// It is no call we know.
-    #[error("raft call: not understood")]
+    /// The message could not be decoded.
+    #[error("raft rpc: malformed message")]
     Malformed {
-        /// Why.
+        /// The underlying error.
         #[source]
         source: serde_json::Error,
     },
-    /// It was made in another format.
-    #[error("raft call: format {found}, this server speaks {}", super::format::FORMAT)]
+    /// The message has another format version.
+    #[error("raft rpc: unsupported format {found}: expected {}", super::format::FORMAT)]
     Format {
-        /// Its format.
+        /// The message's format version.
         found: u32,
     },
-    /// It was meant for another server: an address that moved.
-    #[error("raft call: meant for server {wanted}, this is {own}")]
+    /// The message is for another server, which used to have this address.
+    #[error("raft rpc: addressed to server {wanted}, but this is server {own}")]
     Target {
-        /// Whom it was meant for.
+        /// ID of the intended recipient.
         wanted: u64,
-        /// Who this is.
+        /// ID of this server.
         own: u64,
     },
-    /// It comes from another cluster.
-    #[error("raft call: from cluster `{theirs}`, this is `{ours}`")]
+    /// The message is from another cluster.
+    #[error("raft rpc: sent from cluster `{theirs}`, but this is cluster `{ours}`")]
     Cluster {
-        /// The caller's.
+        /// The caller's cluster ID.
         theirs: String,
-        /// Ours.
+        /// This server's cluster ID.
         ours: String,
     },
-    /// The cluster went on without the caller.
+    /// A forced recovery removed the caller.
     #[error(
-        "raft call: the cluster was recovered without server {from}; start it without its old data directory, and it joins anew"
+        "raft rpc: server {from} was removed by a forced recovery; hint: start it without its \
+         old data directory to rejoin as a new member"
     )]
     Lost {
-        /// The caller.
+        /// ID of the caller.
         from: u64,
-        /// Whether it is to take that to heart: nothing was said to those that an earlier version gave up, and they may be what
-        /// the cluster is by now.
+        /// Whether the caller must fence itself. Servers removed by an older version were never
+        /// notified, and may have become the real cluster since.
         told: bool,
     },
-    /// This server takes no part any more.
-    #[error("raft call: {0}")]
+    /// This server is fenced.
+    #[error("raft rpc: {0}")]
     Barred(&'static str),
-    /// An entry in it cannot be read.
-    #[error("raft call: entry {index} cannot be read")]
+    /// A log entry in the message could not be decoded.
+    #[error("raft rpc: failed to decode entry {index}")]
     Entry {
-        /// Which.
+        /// Index of the entry.
         index: u64,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: serde_json::Error,
     },
-    /// A part of a snapshot came out of order.
-    #[error("raft call: snapshot part {found} instead of {wanted}")]
+    /// A snapshot chunk arrived out of order.
+    #[error("raft rpc: unexpected snapshot chunk {found}: expected {wanted}")]
     SnapshotPart {
-        /// Which came.
+        /// Number of the received chunk.
         found: u32,
-        /// Which should have.
+        /// Number of the expected chunk.
         wanted: u32,
     },
-    /// A row of a snapshot cannot be read.
-    #[error("raft call: snapshot")]
+    /// A snapshot row could not be decoded.
+    #[error("raft rpc: failed to decode a snapshot row")]
     SnapshotRow {
-        /// Why.
+        /// The underlying error.
         #[source]
         source: stead_state::RowError,
     },
-    /// This server has stopped, or must.
+    /// Raft was shut down or hit a fatal error.
     #[error("raft has stopped: {0}")]
     Stopped(String),
 }
 
 impl RpcError {
-    /// What it means to who asked.
+    /// Returns the error class.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Malformed { .. }

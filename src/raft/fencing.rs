@@ -1,24 +1,27 @@
-//! A server that the cluster goes on without: it leads nobody and writes nothing any more, whatever majority it finds.
+//! Fencing: stops a server that the cluster has continued without. A fenced server never leads or
+//! writes, even if it finds a majority.
 //!
-//! A server that was recovered (`recovery.rs`) does not listen to those that were given up. When they are there after all,
-//! they may be most of the cluster that they know, and would go on beside it: two clusters that run the same jobs. So they are
-//! told when they call, and keep it in mind, until a cluster has them that does not have who told them.
+//! After a forced recovery (`recovery.rs`), the surviving server rejects the removed ones. If they
+//! return, they may form a majority of their old membership and run the same jobs in a second
+//! cluster. So the survivor fences them when they call. The fence persists until the server follows
+//! a leader whose membership does not include the server that fenced it.
 //!
-//! Another is one whose history is not that of the leader (`net/history.rs`). It stays out until it has other data.
+//! A server whose log diverges from the leader's (`net/divergence.rs`) is also fenced, until its
+//! data is replaced.
 
 use std::path::{Path, PathBuf};
 
 use stead_sys::fs;
 use tokio::sync::watch;
 
-/// Why it goes on without this server.
+/// Reason for fencing a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// Another was recovered.
+    /// A forced recovery on another server removed this one.
     Recovered,
-    /// The disk of this one is older than it was.
+    /// This server's disk was rolled back.
     Older,
-    /// That of the leader is.
+    /// The leader's disk was rolled back.
     Newer,
 }
 
@@ -33,34 +36,39 @@ impl Why {
         }
     }
 
-    /// What such a server says instead of what is asked of it.
+    /// Returns the error message of a server fenced for this reason.
     pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Recovered => {
-                "the cluster was recovered on another server and goes on without this one; to have it join as a new one, stop it, delete \
-                 `server` in its data directory, and start it; to go on with what this one knows instead, stop the other and run \
-                 `stead operator raft recover` here"
+                "this server was removed by a forced recovery on another server; hint: to \
+                 rejoin as a new member, stop it, delete `server` in its data directory and \
+                 start it again; to continue from this server's data instead, stop the other \
+                 server and run `stead operator raft recover` here"
             }
             Self::Older => {
-                "the disk of this server is older than it was, as after a snapshot of the machine was put back: it lacks what it had told \
-                 the others to be safe, and may not vote; to have it join as a new one, stop it, delete `server` in its data directory, \
-                 start it, and run `stead operator grow`"
+                "this server's disk was rolled back, for example to a VM snapshot: it lacks \
+                 entries that it acknowledged and may not vote; hint: to rejoin as a new \
+                 member, stop it, delete `server` in its data directory, start it again and \
+                 run `stead operator grow`"
             }
             Self::Newer => {
-                "this server has more than the one that leads, whose disk is older than it was, as after a snapshot of the machine was put \
-                 back; to go on with what the leader has, stop this one, delete `server` in its data directory, and start it; to go on \
-                 with what this one has instead, stop the other and run `stead operator raft recover` here"
+                "this server has entries that the leader lacks because the leader's disk was \
+                 rolled back, for example to a VM snapshot; hint: to continue from the \
+                 leader's data, stop this server, delete `server` in its data directory and \
+                 start it again; to continue from this server's data instead, stop the leader \
+                 and run `stead operator raft recover` here"
             }
         }
     }
 
-    /// Whether it may not even vote: what it has must not count.
+    /// Returns whether the server must also reject votes and appends, because its log must not
+    /// count.
     pub(crate) fn is_barred(self) -> bool {
         matches!(self, Self::Older | Self::Newer)
     }
 }
 
-/// Who told it, and why.
+/// The server that caused the fence, and the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(crate) by: u64,
@@ -68,7 +76,7 @@ pub(crate) struct Told {
 }
 
 impl Told {
-    /// As it is marked. A mark without a name is one all the same.
+    /// Parses the marker file. A malformed marker still fences the server.
     fn parse(text: &str) -> Self {
         let text = text.trim();
         let (by, word) = text.split_once(' ').unwrap_or((text, ""));
@@ -77,16 +85,17 @@ impl Told {
     }
 }
 
-/// Whether this server is one.
+/// This server's fencing state.
 #[derive(Debug)]
 pub(crate) struct Outcast {
     told: watch::Sender<Option<Told>>,
-    /// Beside the log, so that it goes with it; none when nothing is kept.
+    /// Marker file. It is next to the log, so that deleting the log removes it. `None` for an
+    /// in-memory log.
     mark: Option<PathBuf>,
 }
 
 impl Outcast {
-    /// As it is known in the directory of the log.
+    /// Loads the state from the marker in the log's directory.
     pub(crate) fn known(directory: Option<&Path>) -> Self {
         let mark = directory.map(mark);
         let text = mark.as_ref().and_then(|mark| std::fs::read_to_string(mark).ok());
@@ -97,43 +106,43 @@ impl Outcast {
         Self { told: watch::Sender::new(told), mark }
     }
 
-    /// Why it is one, if it is.
+    /// Returns the reason if this server is fenced.
     pub(crate) fn why(&self) -> Option<Why> {
         self.told.borrow().map(|told| told.why)
     }
 
-    /// The same with who told it, now and from now on.
+    /// Subscribes to changes of the fencing state.
     pub(crate) fn follow(&self) -> watch::Receiver<Option<Told>> {
         self.told.subscribe()
     }
 
-    /// Takes it to heart.
+    /// Fences this server and persists the marker.
     pub(crate) fn tell(&self, by: u64, why: Why) {
         if self.told.send_replace(Some(Told { by, why })).is_some_and(|told| told.why == why) {
             return;
         }
         tracing::error!(by, "{}", why.text());
-        // Once in the life of a log: nobody waits for longer than a moment.
+        // This blocking write is acceptable: it happens at most once per log.
         let text = format!("{by} {}", why.word());
         let kept = self.mark.as_ref().map(|mark| fs::write_atomic(mark, text.as_bytes(), 0o600));
         if let Some(Err(error)) = kept {
-            // It is told again after the next start.
-            tracing::warn!(%error, "that this server was given up cannot be kept in mind");
+            // The server is fenced again after its next start.
+            tracing::warn!(%error, "failed to persist the fencing marker");
         }
     }
 
-    /// A cluster has it again.
+    /// Lifts the fence after the server has rejoined a cluster.
     pub(crate) fn take_back(&self) {
-        tracing::info!("this server belongs to a cluster again");
+        tracing::info!("server rejoined a cluster and is no longer fenced");
         let forgiven = self.mark.as_ref().and_then(|mark| mark.parent()).map(forgive);
         if let Some(Err(error)) = forgiven {
-            tracing::warn!(%error, "that this server was given up stays marked");
+            tracing::warn!(%error, "failed to remove the fencing marker");
         }
         self.told.send_replace(None);
     }
 }
 
-/// The server whose log is in `directory` goes on as a cluster of its own.
+/// Removes the fencing marker in `directory`, if there is one.
 pub(crate) fn forgive(directory: &Path) -> std::io::Result<()> {
     match std::fs::remove_file(mark(directory)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -160,7 +169,7 @@ mod tests {
         }
         known().take_back();
         assert_eq!(known().why(), None);
-        // As earlier versions marked it.
+        // The format of older versions.
         assert_eq!(Told::parse("9"), Told { by: 9, why: Why::Recovered });
     }
 }

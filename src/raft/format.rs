@@ -1,4 +1,5 @@
-//! What stands on disk and on the wire, with names that do not change when openraft does.
+//! On-disk and wire types. They are independent of openraft's types, which change between its
+//! versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +13,16 @@ use super::types::{
     Entry, LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote,
 };
 
-/// The version of what is on disk in `raft.db` and of what servers tell each other.
+/// Format version of `raft.db` and of the Raft RPCs.
 pub(crate) const FORMAT: u32 = 1;
 
-/// A place in the log.
+/// ID of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// In which term …
+    /// Term in which the entry was written.
     pub(crate) term: u64,
-    /// … and by which leader it was written.
+    /// ID of the leader that wrote it.
     pub(crate) node: u64,
-    /// Which entry.
     pub(crate) index: u64,
 }
 
@@ -38,14 +38,13 @@ impl From<Position> for LogId {
     }
 }
 
-/// Whom a server voted for, or follows.
+/// The server that this server voted for or follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ballot {
-    /// In which term.
     pub(crate) term: u64,
-    /// Whom.
+    /// ID of the candidate or leader.
     pub(crate) node: u64,
-    /// Whether a quorum voted so.
+    /// Whether a quorum granted the vote.
     pub(crate) committed: bool,
 }
 
@@ -61,7 +60,7 @@ impl From<Ballot> for Vote {
     }
 }
 
-/// Who belongs to the cluster: sets of voters (two while they change) and everybody's address.
+/// Cluster membership: the voter sets (two during a joint change) and every member's record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Circle {
     pub(crate) voters: Vec<BTreeSet<u64>>,
@@ -86,7 +85,7 @@ impl From<Circle> for Membership {
     }
 }
 
-/// Gives members their addresses.
+/// Replaces the member records of a membership.
 trait Extended {
     fn extended(self, members: BTreeMap<u64, Member>) -> Self;
 }
@@ -94,12 +93,12 @@ trait Extended {
 impl Extended for Membership {
     fn extended(self, members: BTreeMap<u64, Member>) -> Self {
         let voters = self.get_joint_config().clone();
-        // Fails only when a voter has no address; then the defaults stay.
+        // Fails only if a voter has no record. The default records then remain.
         Self::new(voters, members).unwrap_or(self)
     }
 }
 
-/// The last membership and where it stood in the log.
+/// A membership and the ID of the entry that set it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PlacedCircle {
     pub(crate) position: Option<Position>,
@@ -121,7 +120,7 @@ impl From<PlacedCircle> for StoredMembership {
     }
 }
 
-/// What a snapshot stands for.
+/// The last log ID and the membership that a snapshot covers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotHead {
     pub(crate) position: Option<Position>,
@@ -146,49 +145,49 @@ impl From<SnapshotHead> for SnapshotMeta {
     }
 }
 
-/// What an entry of the log is.
+/// Type of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum EntryKind {
-    /// A new leader's first.
+    /// The first entry of a new leader.
     Blank = 0,
-    /// Commands.
+    /// A batch of commands.
     Commands = 1,
-    /// A membership.
+    /// A membership change.
     Membership = 2,
 }
 
-/// An entry of the log as text.
+/// A log entry with its body in JSON.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Line {
     pub(crate) position: Position,
     pub(crate) kind: EntryKind,
-    /// An array of commands, a [`Circle`], or `null`.
+    /// An array of commands, a [`MembershipConfig`], or `null`.
     pub(crate) body: Box<RawValue>,
 }
 
-/// Why text is no entry.
+/// Failure to decode a log entry.
 #[derive(Debug, thiserror::Error)]
-#[error("entry {index} of the log cannot be read")]
+#[error("failed to decode log entry {index}")]
 pub(crate) struct LineError {
     pub(crate) index: u64,
     #[source]
     pub(crate) source: serde_json::Error,
 }
 
-/// The kind and the text of an entry.
+/// Returns an entry's kind and JSON body.
 pub(crate) fn entry_text(entry: &Entry) -> (EntryKind, String) {
     match &entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, "null".to_owned()),
         EntryPayload::Normal(batch) => (EntryKind::Commands, batch.text().to_owned()),
         EntryPayload::Membership(membership) => {
-            // Numbers, names and addresses always have a text.
+            // Serializing IDs and strings cannot fail.
             let text = serde_json::to_string(&Circle::from(membership)).unwrap_or_default();
             (EntryKind::Membership, text)
         }
     }
 }
 
-/// The entry that text stands for.
+/// Decodes an entry from its kind and JSON body.
 pub(crate) fn entry_of(
     position: Position,
     kind: EntryKind,

@@ -1,4 +1,4 @@
-//! A server of the cluster, opened.
+//! Opens a Raft server and provides its handle: proposals, membership changes and shutdown.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -34,21 +34,23 @@ use super::state_writer::{self, Keeper};
 use super::stats::RaftStats;
 use super::types::{Member, Openraft};
 
-/// How long a shutdown waits for its own tasks.
+/// Time the background tasks have to stop.
 const GRACE: Duration = Duration::from_secs(5);
-/// Without a leader for so long, a server expects none to come. Nomad: `rpc_hold_timeout`.
+/// Time without a leader after which requests fail immediately. Nomad's `rpc_hold_timeout`.
 const LOST: Duration = Duration::from_secs(5);
-/// How long the others may take to agree without a disk that fails, and that one to be well again.
+/// Time a proposal keeps waiting after a disk error. The peers may commit it, or the disk may
+/// recover.
 const FAILING: Duration = Duration::from_secs(3);
-/// Nearly all proposals are done by then, and pay for one timer only. The others' time counts from here.
+/// Nearly all proposals complete within this time and need only one timer. The other timeouts start
+/// after it.
 const USUAL: Duration = Duration::from_millis(50);
-/// How soon it is looked again.
+/// Slack added when polling for the loss of the leader.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Why a server in memory is alone for ever.
+/// Error for adding peers to an in-memory server.
 const KEEPS_NOTHING: &str =
-    "this server keeps its log in memory only, so it has nothing to tell to others";
+    "this server keeps its log in memory only and cannot replicate it";
 
-/// A server of the cluster. Clones are the same server.
+/// Handle of a Raft server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub struct RaftHandle {
     inner: Arc<Inner>,
@@ -61,7 +63,7 @@ struct Inner {
     log: LogStore,
     keeper: Option<Keeper>,
     proposals: mpsc::Sender<Proposal>,
-    /// Proposals that went past the proposer because nothing was under way.
+    /// Number of proposals in flight. The only one in flight bypasses the proposer task.
     direct: AtomicUsize,
     leadership: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<MemberStatus>>,
@@ -69,15 +71,15 @@ struct Inner {
     reached: Reached,
     started: Timestamp,
     outcast: Arc<Outcast>,
-    /// Why the cluster does not listen to this server, as its leader said. Locked for moments only.
+    /// The reason with which the cluster rejected this server. Never held across an await.
     refusal: Mutex<Option<String>>,
     room: Room,
     timing: Timing,
     tasks: Tasks,
 }
 
-/// Opens a server: reads what it has, joins in, and becomes a cluster of its own when it should. Returns as
-/// soon as it can answer; who leads is told by [`RaftHandle::leadership`].
+/// Opens the storage, starts Raft and bootstraps a single-server cluster if configured. Returns as
+/// soon as the server can handle RPCs. Use [`RaftHandle::leadership`] to wait for a leader.
 pub async fn open(config: RaftConfig) -> Result<RaftHandle, OpenError> {
     let opened = match &config.storage {
         Storage::Memory => without_disk(LogStore::in_memory()),
@@ -86,7 +88,7 @@ pub async fn open(config: RaftConfig) -> Result<RaftHandle, OpenError> {
     start(config, opened).await
 }
 
-/// Starts a server on what was opened.
+/// Starts Raft on opened storage.
 pub(crate) async fn start(
     config: RaftConfig,
     (log, keeper, watch, mut machine): Opened,
@@ -121,7 +123,7 @@ pub(crate) async fn start(
         bootstrap(&raft, BTreeMap::from([(id, config.member)])).await?;
     }
     if is_only_voter(&raft, id) {
-        // Nobody has to be waited for.
+        // The only voter need not wait for an election timeout.
         let elected = raft.trigger().elect(false).await;
         elected.map_err(|fatal| OpenError::Start(fatal.to_string()))?;
     }
@@ -163,7 +165,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 pub(crate) type Opened = (LogStore, Option<Keeper>, Watch, Machine);
 
-/// A server whose state is in memory only: what the log has is applied anew.
+/// Returns storage with an in-memory state, which is rebuilt by replaying `log`.
 pub(crate) fn without_disk(log: LogStore) -> Opened {
     let watch = Watch::new(Arc::new(State::new()));
     (log, None, watch.clone(), Machine::in_memory(watch))
@@ -195,10 +197,11 @@ fn settings(timing: Timing, retention: Retention) -> Result<Config, OpenError> {
         replication_lag_threshold: retention.snapshot_every.saturating_add(retention.kept_entries),
         install_snapshot_timeout: 60_000,
         enable_pre_vote: Some(true),
-        // A leader sends entries while it writes them. One that was killed may lack what others have, and going on in the
-        // same term it would put something else in the same place.
+        // A leader replicates entries while it writes them, so after a crash it may lack entries
+        // that followers have. Resuming the same term could assign their log IDs to different
+        // entries.
         enable_leader_restore: Some(false),
-        // The channels' default sizes cost megabytes each.
+        // The default channel sizes cost megabytes each.
         api_channel_size: Some(1024),
         notification_channel_size: Some(1024),
         state_machine_channel_size: Some(256),
@@ -224,27 +227,28 @@ async fn bootstrap(raft: &Openraft, members: BTreeMap<u64, Member>) -> Result<()
 }
 
 impl RaftHandle {
-    /// This server's identity: random, kept in its directory, never used twice.
+    /// Returns this server's ID. It is random, stored in its directory and never reused.
     pub fn id(&self) -> u64 {
         self.inner.id
     }
 
-    /// The newest snapshot of the state on this server. On a follower it may be a little old.
+    /// Returns the latest state snapshot on this server. It may be slightly stale on a follower.
     pub fn state(&self) -> Arc<State> {
         self.inner.desk.watch.state()
     }
 
-    /// The current state and those who wait for it to change.
+    /// Returns the watch for blocking on state changes.
     pub fn watch(&self) -> &Watch {
         &self.inner.desk.watch
     }
 
-    /// Whether this server leads, or who does, now and from now on.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// How long ago this server was last sure who leads: it heard of a leader, or as one of a quorum.
+    /// Returns the time since the last message from a leader or, on the leader, since the last
+    /// quorum acknowledgement.
     pub fn last_contact(&self) -> Duration {
         if !self.inner.leadership.borrow().is_leader() {
             return self.inner.desk.silence();
@@ -256,7 +260,8 @@ impl RaftHandle {
         acked.map(|at| at.into_inner().elapsed()).unwrap_or_default()
     }
 
-    /// Whether there is a leader, for all this server can know: one that leads nobody any more may have a successor.
+    /// Returns whether a leader is known and was in contact recently. A leader without a quorum may
+    /// already have a successor.
     pub fn is_led(&self) -> bool {
         let is_known =
             !matches!(*self.inner.leadership.borrow(), Leadership::Follower { leader: None });
@@ -264,56 +269,58 @@ impl RaftHandle {
         is_known && self.last_contact() <= patience
     }
 
-    /// Whether this server leads and no other can: followers wait for at least this long before they choose another.
+    /// Returns whether this server holds the leader lease. Followers wait at least
+    /// `election_min_ms` before electing another leader.
     pub fn is_sure_to_lead(&self) -> bool {
         let patience = Duration::from_millis(self.inner.timing.election_min_ms);
         self.inner.leadership.borrow().is_leader() && self.last_contact() < patience
     }
 
-    /// Whether no other server has a vote.
+    /// Returns whether this server is the only voter.
     fn is_alone(&self) -> bool {
         is_only_voter(&self.inner.desk.raft, self.inner.id)
     }
 
-    /// Whether nobody can have led for longer than it takes to choose a leader, for all this server can know: there is nothing
-    /// to wait for.
+    /// Returns whether the server is fenced or has had no leader for longer than an election takes.
+    /// Waiting for a leader is then pointless.
     pub fn is_lost(&self) -> bool {
-        // One that is alone comes to lead, however long it reads its log.
+        // A single voter always becomes leader, however long its log replay takes.
         self.is_outcast() || !self.is_alone() && self.last_contact() > LOST
     }
 
-    /// Whether the cluster said that it does not want this server.
+    /// Returns whether the cluster rejected this server.
     pub fn is_refused(&self) -> bool {
         lock(&self.inner.refusal).is_some()
     }
 
-    /// Whether the cluster goes on without this server.
+    /// Returns whether this server is fenced.
     pub fn is_outcast(&self) -> bool {
         self.inner.outcast.why().is_some()
     }
 
-    /// Completes when that is so.
+    /// Completes when [`RaftHandle::is_lost`] becomes true.
     pub async fn lost(&self) {
         while !self.is_lost() {
-            // No sooner can it be.
+            // Sleep until the earliest time at which that can happen.
             tokio::time::sleep(LOST.saturating_sub(self.last_contact()) + AGAIN).await;
         }
     }
 
-    /// Asks the others whether this server still leads: one that stood still does not know what it missed. After that the
-    /// state here has all that anybody was told to be done before. Of a server that leads, for all it knows.
+    /// Confirms leadership with a quorum (`ReadIndex`), because a paused leader may have been
+    /// replaced. On success, the local state contains every write acknowledged before the call.
+    /// Call this only on the leader.
     pub async fn is_newest(&self) -> bool {
         let policy = ReadPolicy::ReadIndex;
         self.is_alone() || self.inner.desk.raft.ensure_linearizable(policy).await.is_ok()
     }
 
-    /// Proposes `intent` and waits until it is applied here; gives the state's index then, and the reply. A
-    /// refusal by the state machine is a reply.
+    /// Proposes an operation and waits until it is applied locally. Returns the resulting state
+    /// index and the reply. A rejection by the state machine is a reply, not an error.
     pub async fn propose(&self, intent: Intent) -> Result<(Index, Reply), ProposeError> {
         self.in_time(pin!(self.submit(intent))).await?
     }
 
-    /// As [`RaftHandle::propose`], but waits as long as it takes.
+    /// Like [`RaftHandle::propose`], but without a timeout.
     pub async fn submit(&self, intent: Intent) -> Result<(Index, Reply), ProposeError> {
         let trouble = if intent.adds() { self.disk_trouble() } else { self.log_trouble() };
         if let Some(trouble) = self.exile().or(trouble) {
@@ -326,7 +333,8 @@ impl RaftHandle {
         self.propose_text(command, text).await.map_err(|error| self.explained(error))
     }
 
-    /// Waits for a proposal no longer than anybody should. It may be agreed on later.
+    /// Applies the proposal timeout to `proposal`. A proposal that times out may still commit
+    /// later.
     pub async fn in_time<T>(
         &self,
         proposal: impl Future<Output = T> + Unpin,
@@ -337,13 +345,13 @@ impl RaftHandle {
         };
         tokio::select! {
             biased;
-            // Dropping it takes nothing back: what is in the log stays there.
+            // Cancelling does not withdraw the entry from the log.
             proposed = proposal => Ok(proposed),
             () = given_up => Err(self.explained(ProposeError::no_quorum())),
         }
     }
 
-    /// Completes when a proposal is not worth waiting for any longer.
+    /// Completes when waiting for a proposal has become pointless.
     async fn hopeless(&self) {
         tokio::select! {
             biased;
@@ -366,11 +374,11 @@ impl RaftHandle {
         command: Command,
         text: Option<String>,
     ) -> Result<(Index, Reply), ProposeError> {
-        // With nothing under way, a way past the proposer saves two wake-ups.
+        // With nothing else in flight, bypassing the proposer task saves two wake-ups.
         let direct = Direct::enter(&self.inner.direct);
         if direct.is_alone {
             let desk = &self.inner.desk;
-            // Boxed: its kilobytes would be moved about with every proposal.
+            // Boxed, because the future is kilobytes large and would be moved with every proposal.
             return Box::pin(proposer::alone(&desk.raft, &desk.watch, command, text)).await;
         }
         let (answer, answered) = oneshot::channel();
@@ -382,7 +390,7 @@ impl RaftHandle {
         answered.await.unwrap_or_else(|_| Err(ProposeError::Stopped("shut down".to_owned())))
     }
 
-    /// The error with what this server knows about it.
+    /// Replaces a bare `Unavailable` with the most specific known cause.
     fn explained(&self, error: ProposeError) -> ProposeError {
         match error {
             ProposeError::Unavailable { .. } => self
@@ -404,7 +412,7 @@ impl RaftHandle {
         Some(ProposeError::Unavailable { reason: why.text().to_owned() })
     }
 
-    /// Why this server cannot write its log at the moment.
+    /// Returns the error if the log is currently unwritable.
     fn log_trouble(&self) -> Option<ProposeError> {
         match self.inner.log.disk() {
             DiskState::Good => None,
@@ -413,12 +421,13 @@ impl RaftHandle {
         }
     }
 
-    /// Why the log's disk takes nothing new. Where that cannot be found out, writing will tell.
+    /// Returns the error if the log's disk cannot take new data. If the free space is unknown, the
+    /// write itself reports the failure.
     pub fn disk_trouble(&self) -> Option<ProposeError> {
         self.log_trouble().or_else(|| self.inner.room.is_full().then_some(ProposeError::NoSpace))
     }
 
-    /// What is known of the quorum, for people.
+    /// Describes why there is no quorum, and the remedy.
     pub fn quorum(&self) -> String {
         if let Some(why) = self.inner.outcast.why() {
             return why.text().to_owned();
@@ -431,16 +440,19 @@ impl RaftHandle {
         let names: Vec<&str> = voters.map(|voter| voter.member.name.as_str()).collect();
         let voters = names.len();
         if voters == 0 {
-            return "this server belongs to no cluster yet, and waits for the others: its log says whom it has found".to_owned();
+            return "this server is not in a cluster yet and is waiting for its peers; hint: its log \
+             lists the servers discovered so far".to_owned();
         }
         format!(
-            "{} of {voters} voting servers must answer ({}); start the others; if all have other addresses now, name one with `stead server join`; if they are gone for good, make one that is left a cluster of its own: `stead operator raft recover`",
+            "{} of {voters} voting servers must be reachable ({}); hint: start the others; if \
+             all addresses changed, pass one to `stead server join`; if the others are \
+             permanently lost, run `stead operator raft recover` on a surviving server",
             voters / 2 + 1,
             names.join(", ")
         )
     }
 
-    /// The members of the cluster, as far as this server knows.
+    /// Returns the cluster members known to this server.
     pub fn members(&self) -> Vec<MemberStatus> {
         let (mut members, is_led) = (members::list(&self.inner.desk.raft), self.is_led());
         for member in &mut members {
@@ -449,12 +461,12 @@ impl RaftHandle {
         members
     }
 
-    /// The same, now and from now on.
+    /// Subscribes to membership changes.
     pub fn follow_members(&self) -> watch::Receiver<Vec<MemberStatus>> {
         self.inner.members.clone()
     }
 
-    /// Makes a cluster of these servers. Has an effect once, on servers that belong to none.
+    /// Bootstraps a cluster of `members`. Does nothing on a server that is already in a cluster.
     pub async fn bootstrap(&self, members: BTreeMap<u64, Member>) -> Result<(), OpenError> {
         if members.len() > 1 && !self.inner.log.is_kept() {
             return Err(OpenError::Bootstrap(KEEPS_NOTHING.to_owned()));
@@ -462,23 +474,24 @@ impl RaftHandle {
         bootstrap(&self.inner.desk.raft, members).await
     }
 
-    /// How far each other server has come; nobody when this one does not lead.
+    /// Returns the replication progress of each peer. Empty unless this server is the leader.
     pub fn progress(&self) -> BTreeMap<u64, Progress> {
         members::progress(&self.inner.desk.raft, &self.inner.sendings)
     }
 
-    /// Whether a server did not answer when this one asked it something last.
+    /// Returns whether the last RPC to server `id` failed.
     pub fn is_away(&self, id: u64) -> bool {
         self.reached().get(&id) == Some(&None)
     }
 
-    /// Whether another member is so.
+    /// Returns whether any other member satisfies the predicate.
     pub fn has_other(&self, is: impl Fn(&Member) -> bool) -> bool {
         let members = self.inner.members.borrow();
         members.iter().any(|one| one.id != self.inner.id && is(&one.member))
     }
 
-    /// Since when a server answers this one, which is there since it started; none when it does not, or was not asked.
+    /// Returns since when server `id` has been reachable, or this server's start time for its own
+    /// ID. `None` if the last RPC failed or none was sent.
     pub fn reached_since(&self, id: u64) -> Option<Timestamp> {
         let own = (id == self.id()).then_some(self.inner.started);
         own.or_else(|| self.reached().get(&id).copied().flatten())
@@ -488,7 +501,8 @@ impl RaftHandle {
         lock(&self.inner.reached)
     }
 
-    /// Notes why the leader does not listen to this server, if so. Meanwhile it stands for no election.
+    /// Records or clears the cluster's rejection of this server. A rejected server starts no
+    /// elections.
     pub fn note_refusal(&self, refusal: Option<String>) {
         let elects = refusal.is_none() && self.inner.outcast.why().is_none();
         let before = std::mem::replace(&mut *lock(&self.inner.refusal), refusal.clone());
@@ -498,13 +512,16 @@ impl RaftHandle {
         }
     }
 
-    /// Whether the voters are being changed.
+    /// Returns whether a joint membership change is in progress.
     pub fn is_changing(&self) -> bool {
         members::is_changing(&self.inner.desk.raft)
     }
 
-    /// Changes the members. Waits no longer than for a proposal: a leader that moved and is replaced meanwhile would wait for
-    /// ever. The change itself goes on, also when who asked goes away: it may have two steps, and must not be left between them.
+    /// Changes the membership, with the proposal timeout. Without it, a leader that moved and was
+    /// replaced would wait forever.
+    ///
+    /// The change continues after a timeout or cancellation, because it may have two steps and must
+    /// not stop between them.
     pub async fn change_members(&self, change: MemberChange) -> Result<(), MembershipError> {
         let attempt = change.attempt();
         if matches!(change, MemberChange::TakeIn(..)) && !self.inner.log.is_kept() {
@@ -516,24 +533,25 @@ impl RaftHandle {
         changed.map_err(|error| MembershipError { attempt, reason: error.to_string() })?
     }
 
-    /// Asks another voter to lead. That it does is told by [`RaftHandle::leadership`].
+    /// Starts a leadership transfer to another voter. [`RaftHandle::leadership`] reports the
+    /// outcome.
     pub async fn transfer_leader(&self, to: u64) -> Result<(), ProposeError> {
         let asked = self.inner.desk.raft.trigger().transfer_leader(to).await;
         asked.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
     }
 
-    /// Makes the state safe now and lets the log before it go.
+    /// Triggers a snapshot, which syncs the state and allows the log to be purged.
     pub async fn snapshot(&self) -> Result<(), ProposeError> {
         let asked = self.inner.desk.raft.trigger().snapshot().await;
         asked.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))
     }
 
-    /// Answers another server's call. The transport hands it over as it came.
+    /// Handles a Raft RPC. The transport passes the body unchanged.
     pub async fn handle_rpc(&self, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
         serve(&self.inner.desk, kind, body).await
     }
 
-    /// Numbers for `agent-info` and metrics.
+    /// Returns counters for `agent-info` and metrics.
     pub fn stats(&self) -> RaftStats {
         let metrics = self.inner.desk.raft.metrics();
         let seen = metrics.borrow_watched();
@@ -549,14 +567,14 @@ impl RaftHandle {
         }
     }
 
-    /// Stops: nothing more is agreed on, and all that was is on disk when this returns.
+    /// Stops Raft. Everything committed is on disk when this returns.
     pub async fn shutdown(&self) {
         let inner = &self.inner;
         if !inner.tasks.shutdown(GRACE).await {
-            tracing::warn!("raft: its tasks did not stop in time");
+            tracing::warn!("raft tasks did not stop within the grace period");
         }
         if let Err(error) = inner.desk.raft.shutdown().await {
-            tracing::warn!(%error, "raft: did not stop cleanly");
+            tracing::warn!(%error, "raft did not shut down cleanly");
         }
         inner.log.close().await;
         if let Some(keeper) = &inner.keeper {
@@ -565,7 +583,7 @@ impl RaftHandle {
     }
 }
 
-/// Counts those on their way, and says whether this one is the only one.
+/// Counts a proposal as in flight, and records whether it is the only one.
 struct Direct<'a> {
     count: &'a AtomicUsize,
     is_alone: bool,

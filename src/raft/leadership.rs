@@ -1,5 +1,5 @@
-//! Who leads. A server that won an election says so only after it has applied all that was agreed on before
-//! it: whoever acts as the leader's hand sees the newest state.
+//! Publishes the current leader. An elected server reports itself as leader only after applying all
+//! earlier committed entries, so leader-only code always sees the latest state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,36 +18,36 @@ use super::members::{MemberStatus, end_change, is_changing, list, peer};
 use super::state_machine::Machine;
 use super::types::{Member, Openraft, Vote};
 
-/// How soon a new leader tries again to catch up …
+/// Delay before a new leader retries its barrier.
 const AGAIN: Duration = Duration::from_millis(10);
-/// … and how long one try may take.
+/// Timeout of one barrier attempt.
 const BARRIER: Duration = Duration::from_secs(2);
 
-/// Its beginning, in nanoseconds since the Unix epoch: from there on terms are counted that the clock gives.
+/// 2026-01-01 in Unix nanoseconds, the epoch of clock-derived terms.
 const YEAR_2026: i64 = 1_767_225_600_000_000_000;
 
-/// Whether this server leads, or who does.
+/// This server's view of the leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// It leads and has caught up with its own log.
+    /// This server is the leader and has applied its log.
     Leader {
-        /// In which term: of two that both believe so, the one with the greater term is right.
+        /// The leader's term. Of two servers that both claim leadership, the higher term wins.
         term: u64,
     },
-    /// Another does, or nobody is known to.
+    /// Another server is the leader, or none is known.
     Follower {
-        /// Who does.
+        /// The leader, if known.
         leader: Option<Peer>,
     },
 }
 
 impl Leadership {
-    /// Whether this server leads.
+    /// Returns whether this server is the leader.
     pub fn is_leader(&self) -> bool {
         self.term().is_some()
     }
 
-    /// In which term this server leads, if it does.
+    /// Returns the term if this server is the leader.
     pub fn term(&self) -> Option<u64> {
         match self {
             Self::Leader { term } => Some(*term),
@@ -56,17 +56,17 @@ impl Leadership {
     }
 }
 
-/// Another server, or this one.
+/// A cluster member and its ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its identity.
+    /// Server ID.
     pub id: u64,
-    /// What the cluster knows of it.
+    /// The server's record in the membership.
     pub member: Member,
 }
 
-/// Follows openraft's view of who leads and of who there is, and tells both, until it stops. A server that was given up leads
-/// nobody, and lets those that follow it find out, too.
+/// Publishes openraft's leader and membership until `stop`. A fenced server never reports itself as
+/// leader, and stops its heartbeats so that its followers notice.
 pub(crate) async fn follow(
     raft: Openraft,
     (leads, members): (watch::Sender<Leadership>, watch::Sender<Vec<MemberStatus>>),
@@ -90,7 +90,7 @@ pub(crate) async fn follow(
         if is_had {
             outcast.take_back();
         }
-        // A server that is alone has nobody to hear from: no timer wakes it.
+        // A single server needs no heartbeat or election timer.
         let is_alone = count == 1 && state == ServerState::Leader;
         raft.runtime_config().tick(!is_alone);
         let mut is_settled = true;
@@ -105,10 +105,10 @@ pub(crate) async fn follow(
             let leading = Leadership::Leader { term };
             let is_known = *leads.borrow() == leading;
             if !is_known {
-                // It may have led before, and another in between.
+                // It may have been leader in an earlier term, with another leader in between.
                 tell(&leads, Leadership::Follower { leader: None });
             }
-            // The barrier: what earlier leaders left is applied when this is.
+            // Barrier: once this entry is applied, so are all entries of earlier leaders.
             if is_known || is_ready(&raft, &stop).await {
                 leading
             } else {
@@ -123,16 +123,16 @@ pub(crate) async fn follow(
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Only a new leader whose followers have not answered yet is in this.
+            // Polls only while a new leader waits for its first quorum.
             () = tokio::time::sleep(AGAIN), if !is_settled => {}
             Ok(()) = given_up.changed() => {}
-            // Dropping it loses nothing: the next look sees the newest.
+            // Cancel-safe: the next iteration reads the latest metrics.
             changed = metrics.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// Tells what is news only.
+/// Sends `now` only if it differs from the current value.
 fn tell<T: PartialEq>(told: &watch::Sender<T>, now: T) {
     told.send_if_modified(|before| {
         let changed = *before != now;
@@ -141,8 +141,9 @@ fn tell<T: PartialEq>(told: &watch::Sender<T>, now: T) {
     });
 }
 
-/// Whether all that was agreed on before is applied, and nothing is half done: a leader may have died between the two steps in
-/// which voters change. Not while no quorum has acknowledged this leader yet.
+/// Returns whether all earlier entries are applied and no joint change is pending. The previous
+/// leader may have crashed between the two steps of a voter change. False until a quorum
+/// acknowledges this leader.
 async fn is_ready(raft: &Openraft, stop: &Stop) -> bool {
     if !is_caught_up(raft, stop).await {
         return false;
@@ -150,11 +151,11 @@ async fn is_ready(raft: &Openraft, stop: &Stop) -> bool {
     if !is_changing(raft) {
         return true;
     }
-    tracing::info!("ending a change of the voting servers that was left half done");
+    tracing::info!("completing an interrupted voter change");
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
-        // Dropping it leaves the change on its way; the next look sees how far it came.
+        // Cancelling leaves the change in flight. The next iteration checks its progress.
         ended = tokio::time::timeout(BARRIER, end_change(raft)) => ended.unwrap_or(false),
     }
 }
@@ -163,20 +164,22 @@ async fn is_caught_up(raft: &Openraft, stop: &Stop) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
-        // Dropping it leaves an empty entry on its way, which changes nothing.
+        // Cancelling leaves a blank entry in flight, which is harmless.
         written = tokio::time::timeout(BARRIER, raft.write_blank()) => {
             matches!(written, Ok(Ok(_)))
         }
     }
 }
 
-/// A server whose disk was put back to what it was would write other entries in the place and under the name of those that it forgot,
-/// and one that learned them could not tell. So one that elects itself takes a term by the clock: unless that went back, too, it had
-/// none so high before.
+/// Advances the term of a single voter to a value derived from the clock.
+///
+/// A server restored from an old disk image would otherwise reuse the log IDs of entries it has
+/// lost, and a learner that has those entries could not detect the difference. The new term is
+/// higher than any earlier one unless the clock went back too.
 pub(crate) async fn skip_terms(log: &LogStore, machine: &mut Machine) -> std::io::Result<()> {
     let (_, membership) = machine.applied_state().await?;
     let applied_at = membership.log_id().map_or(0, |id| id.index);
-    // The log is ahead of the state, unless it began anew behind a snapshot.
+    // The log is ahead of the state, unless it was reset by a snapshot.
     let logged = log.voters()?.filter(|(index, _)| *index >= applied_at);
     let voters = logged.map_or_else(
         || membership.membership().voter_ids().collect::<BTreeSet<u64>>(),

@@ -1,32 +1,37 @@
-//! ◇ openraft over SQLite: log, vote, membership, network, recovery.
+//! Raft consensus: openraft over SQLite, with membership changes and recovery.
 //!
-//! One server of a cluster of one or more. It takes intentions ([`RaftHandle::propose`]), gets them agreed
-//! on and written down, applies them to the state, and lets everybody look at the newest snapshot
-//! ([`RaftHandle::state`], [`RaftHandle::watch`]). It decides nothing about jobs or nodes, speaks no
-//! transport (the agent lends it one, [`Transport`]), and never calls the rooms above it.
+//! This crate is one server of a cluster of one or more. [`RaftHandle::propose`] commits an
+//! operation and applies it to the state. [`RaftHandle::state`] and [`RaftHandle::watch`] expose
+//! the latest snapshot. The crate makes no decisions about jobs or nodes, and the caller supplies
+//! the network through [`Transport`].
 //!
 //! ```text
-//! propose ─▶ proposer ─▶ openraft ─▶ log/  (raft.db, synced: many commands, one fsync)
-//!             (packs)        │ └────▶ net/ ─▶ Transport ─▶ other servers' handle_rpc
-//!                            ▼ committed
-//!                         machine ─▶ state::apply ─▶ Watch (snapshot, waiters, events)
-//!                            └─▶ keeper (state.db, a little later)
+//! propose ─▶ proposer ─▶ openraft ─▶ log/  (raft.db: many commands, one fsync)
+//!            (batches)      │ └────▶ net/ ─▶ Transport ─▶ handle_rpc on other servers
+//!                           ▼ committed
+//!                    state_machine ─▶ state::apply ─▶ Watch (snapshot, waiters, events)
+//!                           └─▶ state_writer (state.db, write-behind)
 //! ```
 //!
-//! - `forms.rs`: what is on disk and on the wire. openraft's own structures are in neither: they change with
-//!   its versions.
-//! - `log/`: the log in memory and in `raft.db`; one writer thread, group commit, checkpoints beside it.
-//! - `machine.rs`: the replicated state machine; `keeper.rs`: writes changed rows to `state.db` behind it.
-//! - `effects.rs`: what an entry changes; for a lone writer it is worked out while the disk syncs.
-//! - `net/`: calls to other servers, and the answers to theirs.
-//! - `proposer.rs`: many commands that wait become one entry of the log.
-//! - `leadership.rs`: who leads, told only once the leader has caught up with its own log.
-//! - [`growth`] (◆): how one voter becomes three, and three one.
-//! - `recovery.rs`: going on when the others are lost for good; `outcast.rs`: being one of those after all.
-//! - `handle.rs`: opening, proposing, membership, shutting down; `room.rs`: whether the disk has room for that.
+//! - `format`: on-disk and wire types. openraft's own types change between its versions, so they
+//!   are
+//!   never stored or sent.
+//! - `log/`: the log in memory and in `raft.db`, with one writer thread, group commit and
+//!   background
+//!   checkpoints.
+//! - `state_machine`: applies committed entries. `state_writer` then writes changed rows to
+//!   `state.db`.
+//! - `apply`: the effects of an entry. For a single writer they are computed during the fsync.
+//! - `net/`: outbound and inbound Raft RPCs.
+//! - `proposer`: combines waiting commands into one log entry.
+//! - `leadership`: reports a leader only once it has applied its own log.
+//! - `resize`: plans the change between one and three voters.
+//! - `recovery`: forced recovery after quorum loss. `fencing` stops a removed server that returns.
+//! - `handle`: open, propose, membership and shutdown. `disk_space` checks for free space.
 //!
-//! The state's index counts commands, not entries of the log: an entry may carry many, and elections make
-//! entries that carry none. It goes on rising when a snapshot is carried to another cluster.
+//! The state's index counts commands, not log entries: an entry may carry many commands, and an
+//! election adds an entry with none. The index keeps increasing when a snapshot is restored into
+//! another cluster.
 
 mod apply;
 mod batch;

@@ -1,4 +1,4 @@
-//! The members of the cluster and how they change.
+//! Cluster membership: listing, changes and replication progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,58 +12,58 @@ use super::leadership::Peer;
 use super::net::Sendings;
 use super::types::{Member, Openraft};
 
-/// How soon the second step of a change of the voters is tried again.
+/// Delay before retrying the second step of a voter change.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// What a member does.
+/// A member's role in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It counts for a quorum.
+    /// Counts towards the quorum.
     Voter,
-    /// It gets everything and counts for nothing.
+    /// Replicates the log without voting.
     Learner,
 }
 
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its identity.
+    /// Server ID.
     pub id: u64,
-    /// What the cluster knows of it.
+    /// The server's record in the membership.
     pub member: Member,
-    /// What it does.
+    /// Voter or learner.
     pub role: Role,
-    /// Whether it leads, as far as this server knows.
+    /// Whether this server considers it the leader.
     pub is_leader: bool,
 }
 
-/// Why the members were not changed.
+/// Failure to change the membership.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("members of the cluster: {attempt}: {reason}")]
+#[error("failed to {attempt}: {reason}")]
 pub struct MembershipError {
-    /// What was attempted.
+    /// The attempted change.
     pub attempt: &'static str,
-    /// Why not.
+    /// The cause.
     pub reason: String,
 }
 
 impl MembershipError {
-    /// What it means to who asked.
+    /// Returns the error class.
     pub fn kind(&self) -> Kind {
         Kind::Unavailable
     }
 }
 
-/// What can be changed of the members.
+/// A membership change.
 #[derive(Debug, Clone)]
 pub enum MemberChange {
-    /// Takes a server in without a vote; it catches up later.
+    /// Adds a server as a learner, without waiting for it to catch up.
     TakeIn(u64, Member),
-    /// Changes what is known of a member: its name, its addresses.
+    /// Updates a member's name and addresses.
     Update(u64, Member),
-    /// Makes exactly these the voters, in one joint change. Those that no longer vote go on learning.
+    /// Makes exactly these servers the voters, in one joint change. Former voters become learners.
     Voters(BTreeSet<u64>),
-    /// Takes members out that have no vote.
+    /// Removes learners.
     Remove(BTreeSet<u64>),
 }
 
@@ -77,7 +77,7 @@ impl MemberChange {
         }
     }
 
-    /// Has it agreed on, however long that takes.
+    /// Commits the change, without a timeout.
     pub(crate) async fn make(self, raft: Openraft) -> Result<(), MembershipError> {
         let attempt = self.attempt();
         let change = |change: ChangeMembers<u64, Member>| raft.change_membership(change, true);
@@ -88,7 +88,8 @@ impl MemberChange {
             }
             Self::Voters(ids) => loop {
                 let changed = change(ChangeMembers::ReplaceAllVoters(ids.clone())).await;
-                // After a slow first step the second finds the leader's lease run out, and only a new leader would end it.
+                // After a slow first step the leader's lease may have expired. Without this retry,
+                // only a new leader would complete the change.
                 let forward = changed.as_ref().err().and_then(|error| error.forward_to_leader());
                 let is_late =
                     forward.is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired);
@@ -126,31 +127,31 @@ pub(crate) fn peer(raft: &Openraft, id: u64) -> Option<Peer> {
     Some(Peer { id, member })
 }
 
-/// Whether the voters are being changed.
+/// Returns whether a joint change is in progress.
 pub(crate) fn is_changing(raft: &Openraft) -> bool {
     let metrics = raft.server_metrics();
     let seen = metrics.borrow_watched();
     seen.membership_config.membership().get_joint_config().len() > 1
 }
 
-/// Ends a change of the voters that an earlier leader left half done.
+/// Completes a joint change that an earlier leader left unfinished.
 pub(crate) async fn end_change(raft: &Openraft) -> bool {
     let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
     raft.change_membership(nobody, true).await.is_ok()
 }
 
-/// How far another server has come, as the leader knows.
+/// A peer's replication progress, as seen by the leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The last entry of the log that it has for sure.
+    /// Last log index that the peer acknowledged.
     pub index: Option<u64>,
-    /// How long ago it was heard of.
+    /// Time since the peer last responded.
     pub silence: Option<Duration>,
-    /// Of a snapshot that is being sent to it: how many rows it has, and how many there are.
+    /// Rows received and total rows, while a snapshot is being sent.
     pub rows: Option<(u64, u64)>,
 }
 
-/// How far each has come; nobody when this server does not lead.
+/// Returns the progress of each peer. Empty unless this server is the leader.
 pub(crate) fn progress(raft: &Openraft, sendings: &Sendings) -> BTreeMap<u64, Progress> {
     let metrics = raft.metrics();
     let seen = metrics.borrow_watched();

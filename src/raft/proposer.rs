@@ -1,8 +1,8 @@
-//! Commands that wait together become one entry of the log: one agreement and one sync for all of them.
+//! Batches waiting commands into one log entry, which needs one consensus round and one fsync.
 //!
-//! A command that comes while nothing is under way goes at once. While entries are under way the others
-//! gather, at most [`UNDER_WAY`] entries at a time, so that one is being written while the next fills. A crowd
-//! is shared out among them.
+//! A command that arrives while nothing is in flight is proposed immediately. Otherwise commands
+//! queue, with at most [`MAX_IN_FLIGHT`] entries in flight, so that one is written while the next
+//! fills. A long queue is split evenly between them.
 
 use std::time::Duration;
 
@@ -21,24 +21,24 @@ use super::error::ProposeError;
 use super::leadership::Peer;
 use super::types::{Openraft, Types};
 
-/// Entries that may be under way.
+/// Maximum entries in flight.
 const UNDER_WAY: usize = 2;
-/// Commands in one entry.
+/// Maximum commands per entry.
 const COMMANDS: usize = 512;
-/// So many are not split: applying them takes less time than another sync.
+/// Batches up to this size are not split. Applying them is cheaper than another fsync.
 const FEW: usize = 16;
-/// Bytes in one entry, more or less.
+/// Approximate size limit of an entry.
 const BYTES: usize = 1 << 20;
-/// How long others that are slow are waited for …
+/// Time a write is retried while the leader's lease is expired.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// … and how often they are looked at.
+/// Delay between those retries.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Proposals that may wait.
+/// Maximum queued proposals.
 const MAILBOX: usize = 4096;
 
 pub(crate) type Answer = Result<(Index, Reply), ProposeError>;
 
-/// A command, its text, and who waits for it.
+/// A command, its JSON encoding and the channel for its reply.
 #[derive(Debug)]
 pub(crate) struct Proposal {
     pub(crate) command: Command,
@@ -50,7 +50,7 @@ pub(crate) fn mailbox() -> (mpsc::Sender<Proposal>, mpsc::Receiver<Proposal>) {
     mpsc::channel(MAILBOX)
 }
 
-/// Packs and proposes what comes, until it stops or nobody can propose any more.
+/// Batches and proposes commands until `stop`, or until all senders are dropped.
 pub(crate) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, stop: Stop) {
     let mut under_way = FuturesUnordered::new();
     let (mut left, mut carried) = (None, 0);
@@ -58,16 +58,17 @@ pub(crate) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, s
         let first = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropping it loses nothing: the entries stay in `under_way`.
+            // Cancel-safe: the futures stay in `in_flight`.
             Some(count) = under_way.next() => {
                 carried -= count;
                 continue;
             }
-            // Dropping it loses nothing: a proposal is taken only when this returns.
+            // Cancel-safe: a proposal is dequeued only when this completes.
             first = next(&mut left, &mut mailbox), if under_way.len() < UNDER_WAY => first,
         };
         let Some(first) = first else { return };
-        // Those who were answered together come back together. Without this the first of them has a sync to itself.
+        // Callers that got their replies together also return together. Yield, so that the first
+        // does not get an fsync to itself.
         after_the_ready().await;
         let most = share(1 + mailbox.len(), carried);
         let (batch, answers) = pack(first, most, &mut mailbox, &mut left);
@@ -76,8 +77,8 @@ pub(crate) async fn run(raft: Openraft, mut mailbox: mpsc::Receiver<Proposal>, s
     }
 }
 
-/// How many of those `waiting` go into the next entry while so many are `carried` by others. A crowd is split evenly: in one entry it
-/// would keep the disk and the processor busy in turns, never both.
+/// Returns the size of the next batch, given the queued commands and those already in flight. A
+/// long queue is split evenly, so that the disk and the CPU work in parallel instead of in turns.
 fn share(waiting: usize, carried: usize) -> usize {
     (waiting + carried).div_ceil(UNDER_WAY).clamp(FEW, COMMANDS).min(waiting)
 }
@@ -92,7 +93,7 @@ async fn next(
     }
 }
 
-/// The first and those behind it, `most` together, as far as they fit into one entry.
+/// Builds a batch from `first` and the queue, up to `max_commands` and the size limit.
 fn pack(
     first: Proposal,
     most: usize,
@@ -121,7 +122,7 @@ fn pack(
     (Batch::new(commands, &texts), answers)
 }
 
-/// Has an entry agreed on and answers those who wait for it; says how many they were.
+/// Commits a batch, sends the replies and returns their number.
 async fn propose(raft: &Openraft, batch: Batch, answers: Vec<oneshot::Sender<Answer>>) -> usize {
     let count = answers.len();
     let results: Vec<Answer> = match write(raft, batch).await {
@@ -129,13 +130,13 @@ async fn propose(raft: &Openraft, batch: Batch, answers: Vec<oneshot::Sender<Ans
         Err(error) => vec![Err(error); count],
     };
     for (answer, result) in answers.into_iter().zip(results) {
-        // Whoever asked may have stopped waiting.
+        // The caller may have timed out.
         let _gone = answer.send(result).is_err();
     }
     count
 }
 
-/// Has one command agreed on while no other is under way, and applies it ahead while it is written.
+/// Commits one command while no other is in flight, and applies it speculatively during the fsync.
 pub(crate) async fn alone(
     raft: &Openraft,
     watch: &Watch,
@@ -144,7 +145,7 @@ pub(crate) async fn alone(
 ) -> Answer {
     let batch = Batch::new(vec![command], text.as_slice());
     let ahead = async {
-        // First openraft hands it to the log's writer.
+        // Let openraft hand the entry to the log writer first.
         tokio::task::yield_now().await;
         batch.speculate(watch.state());
         std::future::pending().await
@@ -152,15 +153,15 @@ pub(crate) async fn alone(
     let written = tokio::select! {
         biased;
         written = write(raft, batch.clone()) => written,
-        // Dropping it loses nothing: without the copy the state machine applies it itself.
+        // Cancel-safe: without a speculative result, the state machine applies the command itself.
         never = ahead => never,
     };
     let no_reply = || ProposeError::Stopped("a command was applied without a reply".to_owned());
     written?.0.pop().ok_or_else(no_reply)
 }
 
-/// Has it agreed on. While the others are slow to answer nothing is taken into the log, and it is tried again: a disk may
-/// stand still for a second.
+/// Commits a batch. Retries while the lease is expired, in which case nothing was appended. A
+/// follower's disk may stall for a second.
 async fn write(raft: &Openraft, batch: Batch) -> Result<Answers, ProposeError> {
     let deadline = clock::monotonic() + PATIENCE;
     loop {
@@ -175,7 +176,7 @@ async fn write(raft: &Openraft, batch: Batch) -> Result<Answers, ProposeError> {
     }
 }
 
-/// Why openraft did not take a write.
+/// Converts openraft's write error.
 fn refusal(error: RaftError<Types, ClientWriteError<Types>>) -> ProposeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {

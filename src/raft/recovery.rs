@@ -1,9 +1,14 @@
-//! A cluster that has lost its quorum for good goes on with the servers that are left.
+//! Forced recovery: continues a cluster that has permanently lost its quorum with the surviving
+//! servers.
 //!
-//! They are named in a file `peers.json`, which is read once at a start: Nomad's, in `server/raft/` or in `server/` of the data
-//! directory. `stead operator raft recover` writes one, `recover.json`, that names the server itself. The file belongs on one
-//! server, the one whose log is the longest: of two that each went on from their own log, the shorter could win. Others that are
-//! left are named without a vote, and learn from it. Those that are not named are not listened to any more; without their data they may join as new ones.
+//! The survivors are listed in Nomad's `peers.json`, in `server/raft/` or `server/` of the data
+//! directory. The file is read once at startup. `stead operator raft recover` writes an equivalent
+//! `recover.json` that lists only the local server.
+//!
+//! The file belongs on one server only, the one with the longest log. If two servers each continued
+//! from their own log, the shorter log could win. Other survivors are listed as non-voters and
+//! replicate from it. Unlisted servers are rejected from then on, but may rejoin as new members
+//! without their data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,40 +22,42 @@ use super::format::{Circle, PlacedCircle};
 use super::log::{Left, LogError};
 use super::types::Member;
 
-/// Where the file may be, below the directory of the log.
+/// Locations of the file, relative to the log's directory.
 const PLACES: [&str; 3] = [ASKED, "raft/peers.json", "peers.json"];
-/// The one that `stead operator raft recover` writes, for a start that follows at once …
+/// The file that `stead operator raft recover` writes just before the agent restarts.
 const ASKED: &str = "recover.json";
-/// … and no later: the others may be back by then, and have gone on.
+/// Maximum age of `recover.json`. Later, the other servers may have returned and committed new
+/// entries.
 const SOON: Duration = Duration::from_mins(1);
 
-/// Why a cluster could not be recovered. Nothing is changed then.
+/// Failure of a forced recovery. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The file could not be read, written or removed.
     #[error("`{}`", path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// It is not what it should be.
-    #[error("`{}`: it names each server that is left, as in [{{\"id\": \"…\", \"address\": \"10.0.0.1:4647\"}}]", path.display())]
+    /// The file is not a valid peer list.
+    #[error("invalid `{}`: expected a list of the surviving servers, such as [{{\"id\": \"…\", \
+     \"address\": \"10.0.0.1:4647\"}}]", path.display())]
     Form {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: serde_json::Error,
     },
-    /// It names somebody who does not fit.
-    #[error("`{}`: {reason}; remove the file to start as before", path.display())]
+    /// The listed servers do not fit the cluster's membership.
+    #[error("`{}`: {reason}; hint: remove the file to start without recovery", path.display())]
     Named {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// Description of the mismatch.
         reason: String,
     },
     /// The log could not be read or written.
@@ -58,13 +65,13 @@ pub enum RecoveryError {
     Log(LogError),
 }
 
-/// A server in the file.
+/// An entry of `peers.json` or `recover.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 enum Named {
-    /// As Nomad's servers of old.
+    /// Nomad's legacy format.
     Address(String),
-    /// One that is given up, as long as it is away.
+    /// A server to remove, provided that it is still unreachable.
     Lost { lost: u64, address: String },
     Peer {
         #[serde(default)]
@@ -76,7 +83,8 @@ enum Named {
     },
 }
 
-/// Has the server `id` at `address`, whose log is in `directory`, go on alone from its next start. `lost` are the others that vote.
+/// Makes the server whose log is in `directory` a single-server cluster at its next start. The pair
+/// holds its ID and address, and `lost` lists the other voters.
 pub fn prepare(
     directory: &Path,
     (id, address): (u64, &str),
@@ -92,9 +100,10 @@ pub fn prepare(
     written.map_err(|source| RecoveryError::File { path, source })
 }
 
-/// Those that the server with its log in `directory` is about to give up, because [`prepare`] was called, and where they are.
+/// Returns the IDs and addresses of the servers that the recovery requested by [`prepare_recovery`]
+/// would remove.
 pub fn given_up(directory: &Path) -> Vec<(u64, String)> {
-    // What cannot be read is told when it is to be done.
+    // An unreadable file is reported when the recovery runs.
     let text = std::fs::read(directory.join(ASKED)).unwrap_or_default();
     let named: Vec<Named> = serde_json::from_slice(&text).unwrap_or_default();
     let lost = named.into_iter().filter_map(|one| match one {
@@ -104,9 +113,9 @@ pub fn given_up(directory: &Path) -> Vec<(u64, String)> {
     lost.collect()
 }
 
-/// Where those are that a file of Nomad's names for the server with its log in `directory`.
+/// Returns the addresses listed in any recovery file in `directory`.
 pub fn named(directory: &Path) -> Vec<String> {
-    // As above.
+    // An unreadable file is reported when the recovery runs.
     let texts = PLACES.iter().filter_map(|place| std::fs::read(directory.join(place)).ok());
     let named = texts.filter_map(|text| serde_json::from_slice::<Vec<Named>>(&text).ok()).flatten();
     let addresses = named.filter_map(|one| match one {
@@ -116,27 +125,29 @@ pub fn named(directory: &Path) -> Vec<String> {
     addresses.filter(|address| !address.is_empty()).collect()
 }
 
-/// Undoes [`prepare`].
+/// Cancels a recovery requested by [`prepare_recovery`].
 pub fn withdraw(directory: &Path) -> std::io::Result<()> {
     std::fs::remove_file(directory.join(ASKED))
 }
 
-/// Whether the log in `directory` is that of a cluster. That of a server which waits to be taken into one is empty.
+/// Returns whether the log in `directory` belongs to a cluster. A server that is still waiting to
+/// join has an empty log.
 pub fn belongs(directory: &Path) -> bool {
     let path = directory.join("raft.db");
-    // What cannot be read is told when it is opened.
+    // An unreadable log is reported when it is opened.
     path.exists() && !Left::open(&path).is_ok_and(|left| left.is_none())
 }
 
-/// Does what the file says, if there is one. `applied` is the membership beside the state.
+/// Runs the recovery if a recovery file exists. `applied` is the membership stored in `state.db`.
 pub(crate) fn take(directory: &Path, applied: Option<&str>) -> Result<(), RecoveryError> {
     let asked = directory.join(ASKED);
     let since = std::fs::metadata(&asked).and_then(|found| found.modified());
-    // That it is to come says that the clock went back: it may have been long ago.
+    // A time in the future means that the clock went back, so the real age is unknown.
     if since.is_ok_and(|at| !at.elapsed().is_ok_and(|since| since <= SOON)) {
         tracing::warn!(
-            "recovering was asked for more than a minute ago, and others may have gone on since: this server starts as before; when they \
-             have not, run `stead operator raft recover` again"
+            "ignoring a recovery requested more than a minute ago, because the other servers \
+             may have returned; hint: if they have not, run `stead operator raft recover` \
+             again"
         );
         withdraw(directory).map_err(|source| RecoveryError::File { path: asked, source })?;
     }
@@ -148,15 +159,15 @@ pub(crate) fn take(directory: &Path, applied: Option<&str>) -> Result<(), Recove
     let named: Vec<Named> = serde_json::from_slice(&text).map_err(form)?;
     let wrong = |reason| RecoveryError::Named { path: path.clone(), reason };
     let left = Left::open(&directory.join("raft.db")).map_err(RecoveryError::Log)?;
-    let left = left.ok_or_else(|| wrong("this server belongs to no cluster yet".to_owned()))?;
-    // The log may lack the newest: it came with a snapshot, or went with what was purged.
+    let left = left.ok_or_else(|| wrong("this server is not in a cluster yet".to_owned()))?;
+    // The log may lack the latest membership, if that came with a snapshot or was purged.
     let applied = applied.and_then(|text| serde_json::from_str::<PlacedCircle>(text).ok());
     let applied = applied.unwrap_or_default();
     let applied = (applied.position.map_or(0, |position| position.index), applied.circle);
     let logged = left.circle().map_err(RecoveryError::Log)?;
     let (_, circle) = logged.filter(|(index, _)| *index >= applied.0).unwrap_or(applied);
     if gives_up_nobody(&circle, &named) {
-        tracing::info!(path = %path.display(), "all voting servers are named, so nobody is given up; they are looked for there");
+        tracing::info!(path = %path.display(), "the peers file lists all voters, so none is removed; using its addresses to find them");
         return std::fs::remove_file(&path).map_err(file);
     }
     let remain = remaining(&circle, &named, (left.node, left.last_index())).map_err(wrong)?;
@@ -167,12 +178,14 @@ pub(crate) fn take(directory: &Path, applied: Option<&str>) -> Result<(), Recove
     std::fs::remove_file(&path).and_then(|()| fencing::forgive(directory)).map_err(file)?;
     let names: Vec<&str> = remain.members.values().map(|member| member.name.as_str()).collect();
     let (names, copy, path) = (names.join(", "), copy.display(), path.display());
-    tracing::warn!(%copy, "the cluster goes on with {names} alone, as `{path}` says; what the log was is kept");
+    tracing::warn!(%copy, "recovered the cluster with only {names}, as listed in `{path}`; the previous log is \
+     backed up");
     Ok(())
 }
 
-/// ◆ Whether as many are named to vote as do: then they have moved, and agree again once they find each other. At their new addresses, and by
-/// Nomad's identities, nobody is known.
+/// Returns whether the file lists as many voters as the cluster has. The servers have then only
+/// moved, and regain quorum once they find each other. Only the count is compared, because new
+/// addresses and Nomad's IDs match no member.
 fn gives_up_nobody(circle: &Circle, named: &[Named]) -> bool {
     let votes = |one: &&Named| match one {
         Named::Address(_) => true,
@@ -183,7 +196,7 @@ fn gives_up_nobody(circle: &Circle, named: &[Named]) -> bool {
     voters.len() > 1 && named.iter().filter(votes).count() == voters.len()
 }
 
-/// ◆ The members that are named; why not, where that cannot be. `last` is the index of this server's last entry.
+/// Returns the membership of the listed servers, or the reason why the list is invalid.
 fn remaining(circle: &Circle, named: &[Named], (own, last): (u64, u64)) -> Result<Circle, String> {
     let mut members: BTreeMap<u64, Member> = BTreeMap::new();
     let mut voters = BTreeSet::new();
@@ -199,7 +212,7 @@ fn remaining(circle: &Circle, named: &[Named], (own, last): (u64, u64)) -> Resul
             let known = circle.members.iter();
             let known = known.map(|(id, m)| format!("{} ({id}, {})", m.name, m.address));
             let known = known.collect::<Vec<_>>().join(", ");
-            return Err(format!("nobody in this cluster is `{id}` at `{address}`; it has {known}"));
+            return Err(format!("no cluster member has ID `{id}` or address `{address}`; the members are {known}"));
         };
         let mut member = member.clone();
         if !address.is_empty() {
@@ -211,15 +224,16 @@ fn remaining(circle: &Circle, named: &[Named], (own, last): (u64, u64)) -> Resul
         }
     }
     if !members.contains_key(&own) {
-        return Err(format!("this server ({own}) is not named"));
+        return Err(format!("this server ({own}) is not listed"));
     }
     if voters.is_empty() {
-        return Err("nobody votes".to_owned());
+        return Err("no voter is listed".to_owned());
     }
     if voters != BTreeSet::from([own]) {
         return Err(format!(
-            "only the server with the file may vote at first. Put it on the one with the highest last index ({last} here), give the \
-             others `\"non_voter\": true`, and their vote back with `stead operator grow`"
+            "only the server with the file may be a voter; put the file on the server with \
+             the highest last index ({last} here), mark the others `\"non_voter\": true`, and \
+             promote them later with `stead operator grow`"
         ));
     }
     Ok(Circle { voters: vec![voters], members })
@@ -246,7 +260,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         prepare(dir.path(), (1, "10.0.0.1:4647"), vec![(2, "10.0.0.2:4647".to_owned())]).unwrap();
         assert_eq!(given_up(dir.path()), [(2, "10.0.0.2:4647".to_owned())]);
-        assert!(take(dir.path(), None).is_err(), "there is no log here");
+        assert!(take(dir.path(), None).is_err(), "the directory has no log");
         let asked = dir.path().join(ASKED);
         let long_ago = std::fs::metadata(&asked).unwrap().modified().unwrap() - 2 * SOON;
         std::fs::File::open(&asked).unwrap().set_modified(long_ago).unwrap();
@@ -260,7 +274,7 @@ mod tests {
         assert_eq!((alone.voters, alone.members.len()), (vec![[1].into()], 1));
         let given_up = r#"[{"id": "1"}, {"lost": 2, "address": "10.0.0.2:4647"}]"#;
         assert_eq!(remain(given_up).unwrap().members.len(), 1);
-        // Nomad's own identities say nothing here; a server may have moved.
+        // Nomad's IDs match no member, and a server may have a new address.
         let two = r#"[{"id": "adf4238a-882b", "address": "10.0.0.1:4647", "non_voter": false},
                       {"id": "3", "address": "10.0.0.9:4647", "non_voter": true}]"#;
         let two = remain(two).unwrap();
@@ -287,9 +301,9 @@ mod tests {
     #[test]
     fn whoever_is_unknown_or_forgotten_is_told() {
         let unknown = remain(r#"["10.0.0.7:4647"]"#).unwrap_err();
-        assert!(unknown.contains("at `10.0.0.7:4647`; it has s1 (1, 10.0.0.1:4647)"), "{unknown}");
-        assert_eq!(remain(r#"["10.0.0.2:4647"]"#).unwrap_err(), "this server (1) is not named");
-        assert_eq!(remain(r#"[{"id": "1", "non_voter": true}]"#).unwrap_err(), "nobody votes");
+        assert!(unknown.contains("address `10.0.0.7:4647`; the members are s1 (1, 10.0.0.1:4647)"), "{unknown}");
+        assert_eq!(remain(r#"["10.0.0.2:4647"]"#).unwrap_err(), "this server (1) is not listed");
+        assert_eq!(remain(r#"[{"id": "1", "non_voter": true}]"#).unwrap_err(), "no voter is listed");
         let both = remain(r#"["10.0.0.1:4647", "10.0.0.2:4647"]"#).unwrap_err();
         assert!(both.contains("highest last index (70 here)"), "{both}");
     }

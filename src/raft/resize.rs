@@ -1,41 +1,45 @@
-//! ◆ How many servers vote: from one to three, and back.
+//! Plans the change from one voter to three, and back.
 //!
 //! ```text
-//!              enough others are there, have caught up and are well
-//!  one voter ─────────────────────────────────────────────────────▶ one joint change ──▶ three voters
-//!     ▲  others learn, and count for nothing                                                  │
-//!     └───────────────────────── one joint change ◀───────────────────────────────────────────┘
+//!             enough learners have joined, caught up and are healthy
+//! one voter ───────────────────────────────────────────────▶ joint change ──▶ three voters
+//!    ▲  other servers are learners                                                  │
+//!    └───────────────────────────── joint change ◀──────────────────────────────────┘
 //! ```
 //!
-//! Nothing is remembered: what to do follows from the members as they are. So whoever looks next, after any crash, goes on
-//! where it was left. Two voters bear the loss of none, so they are never where it rests.
+//! The planner is stateless: the next step depends only on the current members, so any leader can
+//! resume after a crash. Two voters tolerate no failure, so the cluster never stays at two.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
-/// Entries that a server may lack and still count as caught up: the log goes on while it is looked at.
+/// Entries that a server may lag and still count as caught up. The log keeps growing during the
+/// check.
 const CLOSE: u64 = 256;
 
-/// A server, as the leader sees it now.
+/// The leader's current view of a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seat {
-    /// Its identity.
+    /// Server ID.
     pub id: u64,
-    /// Its name, for people.
+    /// Human-readable name.
     pub name: String,
-    /// Whether it counts for a quorum.
+    /// Whether the server counts towards the quorum.
     pub is_voter: bool,
-    /// Whether it leads.
+    /// Whether the server is the leader.
     pub is_leader: bool,
-    /// How many entries of the log it lacks; none when it has told of none yet.
+    /// Replication lag in entries. `None` until the server acknowledges an entry.
     pub behind: Option<u64>,
-    /// Of a snapshot that is on its way to it: the rows it has, and how many there are.
+    /// Rows received and total rows, while a snapshot is being sent.
     pub rows: Option<(u64, u64)>,
-    /// Why it should not vote: not reached, another version, a wrong clock.
+    /// Reason why the server should not vote, such as being unreachable, a different version or
+    /// clock skew.
     pub fault: Option<String>,
 }
 
 impl Seat {
-    /// What keeps it from voting.
+    /// Returns the reason why the server cannot vote yet.
     fn obstacle(&self) -> Option<String> {
         if self.is_leader {
             return None;
@@ -44,50 +48,53 @@ impl Seat {
             (Some(fault), _) => Some(format!("`{}`: {fault}", self.name)),
             (None, None) => {
                 let far = self.rows.map(|(sent, all)| format!(": {sent} of {all} rows"));
-                Some(format!("`{}` is given the state{}", self.name, far.unwrap_or_default()))
+                Some(format!("`{}` is receiving the state{}", self.name, far.unwrap_or_default()))
             }
             (None, Some(behind)) if behind > CLOSE => {
-                Some(format!("`{}` lacks {behind} entries of the log", self.name))
+                Some(format!("`{}` is {behind} log entries behind", self.name))
             }
             (None, Some(_)) => None,
         }
     }
 }
 
-/// What to do now.
+/// The next step of a resize.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Look again soon; for people, why.
+    /// Check again soon. Holds the human-readable reason.
     Wait(String),
-    /// Make exactly these the voters, in one joint change. All others learn.
+    /// Make exactly these servers the voters, in one joint change. All others become learners.
     Change(BTreeSet<u64>),
-    /// It is as it was asked for.
+    /// The cluster has the requested number of healthy voters.
     Done,
-    /// That cannot be asked for.
+    /// The requested number is invalid.
     Refuse(String),
 }
 
-/// What to do for `to` servers to vote. While members are changed `is_changing`.
+/// Returns the next step towards `to` voters. `is_changing` is true during a joint membership
+/// change.
 pub fn next(seats: &[Seat], is_changing: bool, to: usize) -> Step {
     if to == 0 {
-        return Step::Refuse("a cluster has at least one voting server".to_owned());
+        return Step::Refuse("a cluster needs at least one voter".to_owned());
     }
     if to.is_multiple_of(2) {
         let (fewer, borne) = (to - 1, (to - 1) / 2);
         let text = format!(
-            "{to} voting servers go on without {borne} of them at most, as {fewer} would; ask for an odd number"
+            "{to} voters tolerate {borne} failures, the same as {fewer}; hint: choose an odd \
+             number"
         );
         return Step::Refuse(text);
     }
     if is_changing {
-        return Step::Wait("the voters are being changed".to_owned());
+        return Step::Wait("a voter change is in progress".to_owned());
     }
-    // The leader first, for it stays; then those who vote already.
+    // Prefer the leader, which stays, and then the current voters.
     let mut fit: Vec<&Seat> = seats.iter().filter(|seat| seat.obstacle().is_none()).collect();
     fit.sort_by_key(|seat| (!seat.is_leader, !seat.is_voter, seat.id));
     let voters = seats.iter().filter(|seat| seat.is_voter).count();
     let fit_voters = fit.iter().filter(|seat| seat.is_voter).count();
-    // One that is lost keeps its vote until it is back or another takes it over. Until then no further one may be lost: that is not done.
+    // A lost voter keeps its vote until it returns or is replaced. Until then the cluster tolerates
+    // fewer failures, so the resize is not done.
     if voters == to && fit_voters == to {
         return Step::Done;
     }
@@ -97,8 +104,8 @@ pub fn next(seats: &[Seat], is_changing: bool, to: usize) -> Step {
     let mut reasons: Vec<String> = seats.iter().filter_map(Seat::obstacle).collect();
     if seats.len() < to {
         let missing = to - seats.len();
-        let noun = if missing == 1 { "server has" } else { "servers have" };
-        reasons.insert(0, format!("{missing} more {noun} to join"));
+        let noun = if missing == 1 { "server" } else { "servers" };
+        reasons.insert(0, format!("{missing} more {noun} must join"));
     }
     Step::Wait(reasons.join("; "))
 }
@@ -117,22 +124,22 @@ mod tests {
     #[test]
     fn one_becomes_three_when_both_others_are_well() {
         let alone = [seat(1, true)];
-        assert_eq!(next(&alone, false, 3), Step::Wait("2 more servers have to join".into()));
+        assert_eq!(next(&alone, false, 3), Step::Wait("2 more servers must join".into()));
         let mut three = [seat(1, true), seat(2, false), seat(3, false)];
         three[1].behind = None;
         three[2].fault = Some("its clock is 9 s ahead".into());
-        let text = "`s2` is given the state; `s3`: its clock is 9 s ahead";
+        let text = "`s2` is receiving the state; `s3`: its clock is 9 s ahead";
         assert_eq!(next(&three, false, 3), Step::Wait(text.into()));
         let three = [seat(1, true), seat(2, false), seat(3, false)];
         assert_eq!(next(&three, false, 3), Step::Change([1, 2, 3].into()));
         assert_eq!(next(&three, false, 1), Step::Done);
         assert!(matches!(next(&three, false, 2), Step::Refuse(why) if why.contains("odd")));
         let mut lost = vec![seat(1, true), seat(2, true), seat(3, true)];
-        lost[1].fault = Some("not reached".into());
-        assert_eq!(next(&lost, false, 3), Step::Wait("`s2`: not reached".into()));
+        lost[1].fault = Some("unreachable".into());
+        assert_eq!(next(&lost, false, 3), Step::Wait("`s2`: unreachable".into()));
         lost.push(Seat { behind: None, ..seat(4, false) });
         assert!(
-            matches!(next(&lost, false, 3), Step::Wait(why) if why.contains("given the state"))
+            matches!(next(&lost, false, 3), Step::Wait(why) if why.contains("receiving the state"))
         );
         lost[3].behind = Some(0);
         assert_eq!(next(&lost, false, 3), Step::Change([1, 3, 4].into()));
@@ -140,10 +147,10 @@ mod tests {
         assert_eq!(next(&grown, false, 1), Step::Change([1].into()));
     }
 
-    /// Servers that may crash at any moment, and messages that may get lost.
+    /// Model of a cluster whose servers can crash and whose messages can be lost.
     #[derive(Debug)]
     struct World {
-        /// Two sets while they change.
+        /// Two sets during a joint change.
         voters: Vec<BTreeSet<u64>>,
         joined: BTreeSet<u64>,
         down: BTreeSet<u64>,
@@ -152,16 +159,16 @@ mod tests {
 
     #[derive(Debug, Clone, Copy)]
     enum Fate {
-        /// The command looks, and what it asks for happens.
+        /// The command runs one step, which takes effect.
         Done,
-        /// What it asks for gets lost.
+        /// The command's request is lost.
         Lost,
-        /// The leader dies when the change is half done.
+        /// The leader crashes in the middle of the joint change.
         Half,
         Join(u64),
         Crash(u64),
         Start(u64),
-        /// Somebody asks for another number.
+        /// The operator requests a different number of voters.
         Ask(usize),
     }
 
@@ -183,7 +190,7 @@ mod tests {
             self.voters.iter().all(lives)
         }
 
-        /// As raft does: a live voter leads when a quorum lives, and ends a change that was left half done.
+        /// Models Raft: with a quorum, a live voter becomes leader and completes any joint change.
         fn elect(&mut self) {
             if !self.has_quorum() {
                 return;
@@ -204,7 +211,7 @@ mod tests {
                 .iter()
                 .map(|id| {
                     let is_down = self.down.contains(id);
-                    let fault = is_down.then(|| "not reached".to_owned());
+                    let fault = is_down.then(|| "unreachable".to_owned());
                     let is_leader = *id == self.leader;
                     Seat { is_leader, fault, ..seat(*id, self.voters[0].contains(id)) }
                 })
@@ -248,9 +255,9 @@ mod tests {
                     prop_assert!([1, 3].contains(&set.len()), "{world:?}");
                 }
                 let has_way = world.voters.len() == 1 || !world.has_quorum();
-                prop_assert!(has_way, "it rests half way although it could go on: {world:?}");
+                prop_assert!(has_way, "a joint change is stuck despite a quorum: {world:?}");
             }
-            // Once everybody is there, the command gets to its end.
+            // Once all servers are up, the command completes.
             world.down.clear();
             world.elect();
             for fate in [Fate::Join(2), Fate::Join(3), Fate::Done] {

@@ -1,4 +1,4 @@
-//! The state machine: applies what was agreed on and publishes the result.
+//! The Raft state machine: applies committed entries and publishes the resulting state.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,10 +16,10 @@ use super::format::{PlacedCircle, Position};
 use super::state_writer::{APPLIED, Facts, Keeper, MEMBERSHIP};
 use super::types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 
-/// Entries that are applied together and published once.
+/// Maximum entries applied before the state is published.
 const TOGETHER: usize = 256;
 
-/// The state, where in the log it stands, and where it is published and kept.
+/// The replicated state, with its log position, its watch and its disk writer.
 #[derive(Debug)]
 pub(crate) struct Machine {
     state: State,
@@ -28,14 +28,14 @@ pub(crate) struct Machine {
     keeper: Option<Keeper>,
 }
 
-/// Where in the log a state stands.
+/// A published state and its log position.
 #[derive(Debug, Clone, Default)]
 struct Place {
     applied: Option<LogId>,
     membership: Arc<StoredMembership>,
-    /// The state there, as it was published.
+    /// The state as of `applied`.
     state: Arc<State>,
-    /// Whether there is a snapshot: one was built, installed, or read from the disk.
+    /// Whether a snapshot was built, installed or loaded from disk.
     has_snapshot: bool,
 }
 
@@ -54,13 +54,13 @@ fn lock(place: &Mutex<Place>) -> MutexGuard<'_, Place> {
 }
 
 impl Machine {
-    /// An empty state that is kept nowhere.
+    /// Returns an empty state machine that is not persisted.
     pub(crate) fn in_memory(watch: Watch) -> Self {
         let place = Place { state: watch.state(), ..Place::default() };
         Self { state: State::new(), place: Arc::new(Mutex::new(place)), watch, keeper: None }
     }
 
-    /// The state that was read from the disk.
+    /// Returns a state machine for the state loaded from disk.
     pub(crate) fn loaded(
         loaded: Loaded,
         keeper: Keeper,
@@ -83,7 +83,8 @@ impl Machine {
         })
     }
 
-    /// Applies a batch, or takes over what it did to a copy: then the state that was copied is `outdated`, for the caller to free.
+    /// Applies a batch, or adopts its speculative result. In that case the replaced state is stored
+    /// in `outdated` for the caller to free.
     fn carry_out(
         &mut self,
         batch: &Batch,
@@ -99,7 +100,7 @@ impl Machine {
         }
     }
 
-    /// Shows everybody what was applied, before those who proposed it are told.
+    /// Publishes the applied state. Runs before the proposers receive their replies.
     fn publish(&self, applied: Option<LogId>, membership: Option<StoredMembership>, done: Effects) {
         let state = Arc::new(self.state.clone());
         let facts = {
@@ -164,7 +165,7 @@ impl RaftStateMachine<Types> for Machine {
                 responder.send(answers);
             }
             if let Some(outdated) = outdated {
-                // A lone writer has its answer before the state of before is freed.
+                // Let a single writer receive its reply before the old state is freed.
                 after_the_ready().await;
                 drop(outdated);
             }
@@ -195,15 +196,15 @@ impl RaftStateMachine<Types> for Machine {
         };
         if let Some(keeper) = &self.keeper {
             keeper.note_whole(Arc::clone(&snapshot), facts);
-            // openraft forgets the log before it, so it must be safe.
+            // openraft purges the log up to the snapshot, so the state must be durable.
             keeper.sync().await?;
         }
         self.watch.replace(snapshot);
         Ok(())
     }
 
-    /// The newest state, which is at least as new as the last one that was built: a snapshot is only a
-    /// pointer to it.
+    /// Returns the latest state, which is at least as new as the last snapshot built. A snapshot is
+    /// only a pointer to a state.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let place = lock(&self.place);
         Ok(place
@@ -212,7 +213,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// Makes a snapshot: sees to it that the state is safe up to here, so that the log before may go.
+/// Builds a snapshot by syncing the state to disk, after which the log can be purged.
 #[derive(Debug)]
 pub(crate) struct Builder {
     taken: Place,
@@ -240,7 +241,8 @@ mod tests {
     use super::*;
     use crate::types::Entry;
 
-    /// A batch that names the cluster, applied ahead to what is published now. Only a cluster's first name counts.
+    /// Returns a batch that sets the cluster ID, applied speculatively to the published state. Only
+    /// the first ID takes effect.
     fn naming(name: &str, watch: &Watch) -> Batch {
         let command = Command { time: Timestamp(1), intent: Intent::SetClusterId(name.into()) };
         let text = sparse_json::text(&command).unwrap();

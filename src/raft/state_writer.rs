@@ -1,5 +1,5 @@
-//! Writes changed rows to `state.db` behind the state machine: what changes often is written once, and no
-//! commit waits for it. The log has everything that is not written yet.
+//! Write-behind of changed rows to `state.db`. A row that changes often is written once, and
+//! commits never wait for it. The Raft log holds everything that is not written yet.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -13,26 +13,26 @@ use tokio::sync::oneshot;
 use super::format::{PlacedCircle, Position};
 use super::types::{LogId, StoredMembership};
 
-/// How long changes gather before they are written.
+/// Time changes are batched before they are written.
 const GATHER: Duration = Duration::from_secs(1);
-/// How long to wait after a failure.
+/// Delay after a failed write.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Under what the facts stand.
+/// Metadata keys in `state.db`.
 pub(crate) const APPLIED: &str = "raft.applied";
 pub(crate) const MEMBERSHIP: &str = "raft.membership";
 
-/// Facts beside the rows.
+/// Raft metadata stored with the rows.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Facts {
-    /// Where in the log the state stands.
+    /// Last log entry that the state includes.
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: Arc<StoredMembership>,
 }
 
 impl Facts {
     fn texts(&self) -> [(&'static str, String); 2] {
-        // Numbers, names and addresses always have a text.
+        // Serializing IDs and strings cannot fail.
         let text = |value: serde_json::Result<String>| value.unwrap_or_default();
         let applied = serde_json::to_string(&self.applied.map(Position::from));
         let membership = serde_json::to_string(&PlacedCircle::from(&*self.membership));
@@ -40,7 +40,7 @@ impl Facts {
     }
 }
 
-/// The writer's thread and what it is to write. Clones are the same keeper.
+/// Handle of the writer thread. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Keeper {
     shared: Arc<Shared>,
@@ -55,13 +55,13 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Pending {
-    /// The newest state; none when nothing is to be written.
+    /// The latest state, or `None` if nothing is pending.
     state: Option<Arc<State>>,
     facts: Facts,
     rows: HashSet<RowKey>,
-    /// All rows, not only those.
+    /// Rewrite all rows instead of only `rows`.
     is_whole: bool,
-    /// Who waits until all is written and safe from a power cut.
+    /// Callers waiting for the write to be durable.
     waiting: Vec<oneshot::Sender<Result<(), String>>>,
     is_closing: bool,
 }
@@ -71,7 +71,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Keeper {
-    /// Starts the thread.
+    /// Starts the writer thread.
     pub(crate) fn start(disk: Disk) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             pending: Mutex::default(),
@@ -86,7 +86,7 @@ impl Keeper {
         Ok(Self { shared })
     }
 
-    /// `rows` changed, and `state` is how everything is now.
+    /// Queues `rows` to be written from `state`.
     pub(crate) fn note(
         &self,
         state: Arc<State>,
@@ -104,7 +104,7 @@ impl Keeper {
         }
     }
 
-    /// `state` takes the place of everything.
+    /// Queues a replacement of all rows with `state`.
     pub(crate) fn note_whole(&self, state: Arc<State>, facts: Facts) {
         let mut pending = lock(&self.shared.pending);
         pending.state = Some(state);
@@ -115,22 +115,22 @@ impl Keeper {
         self.shared.changed.notify_one();
     }
 
-    /// Waits until all that was noted before is safe from a power cut.
+    /// Waits until everything queued so far is durable.
     pub(crate) async fn sync(&self) -> std::io::Result<()> {
         let (sender, receiver) = oneshot::channel();
         lock(&self.shared.pending).waiting.push(sender);
         self.shared.changed.notify_one();
-        let result = receiver.await.unwrap_or_else(|_| Err("it has stopped".to_owned()));
+        let result = receiver.await.unwrap_or_else(|_| Err("the writer has stopped".to_owned()));
         result.map_err(|text| std::io::Error::other(format!("state.db: {text}")))
     }
 
-    /// Writes what is left and ends the thread.
+    /// Writes the pending changes and joins the thread.
     pub(crate) async fn close(&self) {
         lock(&self.shared.pending).is_closing = true;
         self.shared.changed.notify_one();
         let thread = lock(&self.shared.thread).take();
         if let Some(thread) = thread {
-            // A thread that panicked has said so itself.
+            // A panic has already been printed by the panic hook.
             let _ended = tokio::task::spawn_blocking(move || thread.join().is_ok()).await;
         }
     }
@@ -145,7 +145,7 @@ impl Shared {
                 None => Ok(()),
                 Some(state) if is_whole => disk.replace(state, &facts.texts()),
                 Some(state) => {
-                    // In the order in which they lie on the disk.
+                    // Write in on-disk order.
                     let mut rows: Vec<&RowKey> = rows.iter().collect();
                     rows.sort_unstable();
                     disk.save(state, rows, &facts.texts())
@@ -158,15 +158,15 @@ impl Shared {
             if !std::mem::replace(&mut is_told, told.is_err())
                 && let Err(text) = &told
             {
-                tracing::error!(error = %text, "the state cannot be written; the log keeps it meanwhile");
+                tracing::error!(error = %text, "failed to write state.db; the changes remain in the raft log");
             }
             if told.is_err() && !is_closing {
-                // An error would end openraft; a disk can be mended.
+                // Retry instead of failing: an error would stop openraft, and the disk may recover.
                 self.put_back(Pending { state, facts, rows, is_whole, waiting, is_closing });
                 continue;
             }
             for waiter in waiting {
-                // Nobody waits any more when openraft was stopped.
+                // The receiver is gone if openraft has stopped.
                 let _gone = waiter.send(told.clone()).is_err();
             }
             if is_closing {
@@ -175,7 +175,7 @@ impl Shared {
         }
     }
 
-    /// Waits for something to write, and a little longer for more of it.
+    /// Waits for pending changes, then batches more for up to `BATCH_WINDOW`.
     fn next(&self) -> Pending {
         let mut pending = lock(&self.pending);
         while pending.state.is_none() && pending.waiting.is_empty() && !pending.is_closing {
@@ -193,7 +193,7 @@ impl Shared {
         std::mem::replace(&mut *pending, Pending { is_closing, ..Pending::default() })
     }
 
-    /// What could not be written is written with what came meanwhile, after a while.
+    /// Merges a failed write into the pending changes and waits before the retry.
     fn put_back(&self, left: Pending) {
         let mut pending = lock(&self.pending);
         pending.rows.extend(left.rows);

@@ -1,20 +1,20 @@
-//! ◆ What a server counts.
+//! Raft counters for `agent-info` and metrics. Pure: no I/O, clock or randomness.
 
-/// Numbers of a server.
+/// Counters of one Raft server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftStats {
-    /// The term it is in.
+    /// Current term.
     pub term: u64,
-    /// The last entry of its log.
+    /// Index of the last log entry.
     pub last_log_index: u64,
-    /// The last that is applied.
+    /// Index of the last applied entry.
     pub applied_index: u64,
-    /// The last that the state on disk has for sure.
+    /// Index of the last entry that is durable in `state.db`.
     pub snapshot_index: u64,
-    /// The last that is no longer in the log.
+    /// Index of the last purged entry.
     pub purged_index: u64,
-    /// Synced transactions since the start.
+    /// Synced transactions since startup.
     pub transactions: u64,
-    /// Entries written since the start.
+    /// Entries written since startup.
     pub entries: u64,
 }

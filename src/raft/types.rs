@@ -1,4 +1,4 @@
-//! What openraft is told of us: our commands, our answers, our servers.
+//! openraft's type configuration: commands, replies and member records.
 
 use std::sync::Arc;
 
@@ -25,18 +25,18 @@ pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type Openraft = openraft::Raft<Types, super::state_machine::Machine>;
 
-/// A server, as the members of a cluster know it. Its identity is a number of its own, never its address.
+/// A server's record in the membership. Servers are identified by a random ID, never by address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Member {
-    /// Its name, for people.
+    /// Human-readable name.
     pub name: String,
-    /// Where other servers reach it.
+    /// RPC address.
     pub address: String,
-    /// Where its HTTP API is.
+    /// Address of the HTTP API.
     pub http_address: String,
-    /// The version of its binary.
+    /// Version of the server's binary.
     pub version: String,
-    /// Whether its configuration wants access control.
+    /// Whether the server's configuration enables ACLs.
     pub has_acl: bool,
 }

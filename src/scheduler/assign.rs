@@ -1,4 +1,5 @@
-//! ◆ What exactly an allocation gets on a node: MHz, cores, memory, disk, ports and their addresses.
+//! Assigns concrete resources on a node to an allocation: CPU, cores, memory, disk, ports and
+//! addresses. Pure: no I/O, clock or randomness.
 
 use stead_model::network::NetworkResource;
 use stead_model::resources::{
@@ -9,21 +10,21 @@ use stead_model::{AllocatedResources, Port, Task, TaskGroup};
 
 use super::rng::Sequence;
 
-/// What a group asks for.
+/// The resources that a task group requests.
 #[derive(Debug, Clone)]
 pub struct Ask {
-    /// All that does not depend on the node.
+    /// The part of the assignment that is the same on every node.
     template: AllocatedResources,
-    /// Tasks that want cores for themselves, and how many.
+    /// Tasks that request reserved cores, with the number of cores.
     cores: Vec<(String, usize)>,
-    /// Sums that do not depend on the node.
+    /// Total CPU and memory, excluding reserved cores.
     sum: Sum,
     static_ports: Vec<Port>,
     dynamic_ports: Vec<Port>,
 }
 
 impl Ask {
-    /// What `group` asks for.
+    /// Collects the resource requests of `group`.
     pub fn of(group: &TaskGroup, oversubscription: bool) -> Self {
         let mut template = AllocatedResources::default();
         let mut cores = Vec::new();
@@ -53,13 +54,13 @@ impl Ask {
         Self { sum: Sum::of(&template), template, cores, static_ports, dynamic_ports }
     }
 
-    /// What it needs at once, cores aside.
+    /// Returns the peak CPU and memory of the group, excluding reserved cores.
     pub fn sum(&self) -> Sum {
         self.sum
     }
 
-    /// What would be taken on a node with room for it, in MHz and MiB, and if there is none, what is lacking.
-    /// Chooses nothing yet: [`Ask::assign`] may still find a port taken.
+    /// Returns the node's CPU (MHz) and memory (MiB) usage after placement, or the exhausted
+    /// dimension. Assigns nothing, so [`Self::assign`] can still fail on a port.
     pub fn fits(&self, capacity: &Capacity, usage: &NodeUse) -> Result<Sum, Shortage> {
         let sum = self.sum_on(capacity, usage)?;
         let cpu = usage.cpu.saturating_add(sum.cpu);
@@ -92,7 +93,7 @@ impl Ask {
         Ok(Sum::of(&with_cores))
     }
 
-    /// Chooses cores and ports.
+    /// Picks concrete cores and ports.
     pub fn assign(
         &self,
         capacity: &Capacity,
@@ -126,8 +127,8 @@ impl Ask {
     }
 }
 
-/// The networks of a group. Jobs from before Nomad 0.12 have them with their tasks, whose `port_map` says where ports lead; labels
-/// are told apart when the job is registered.
+/// Returns the networks of a group. Jobs written before Nomad 0.12 declare them on tasks and map
+/// ports with `port_map`. Their labels are made unique at job registration.
 fn networks(group: &TaskGroup) -> Vec<NetworkResource> {
     let of_tasks = group.tasks.iter().flat_map(|task| &task.resources.networks);
     let mut networks: Vec<_> = group.networks.iter().chain(of_tasks).cloned().collect();
@@ -141,7 +142,7 @@ fn networks(group: &TaskGroup) -> Vec<NetworkResource> {
     networks
 }
 
-/// No address: the node told none, so the port is published on all it has.
+/// Host IP used when the node reports no address. The port is then published on all addresses.
 const ANYWHERE: &str = "";
 
 fn allocated(port: &Port, number: u16, address: Option<&HostAddress>) -> AllocatedPort {
@@ -154,7 +155,8 @@ fn allocated(port: &Port, number: u16, address: Option<&HostAddress>) -> Allocat
     }
 }
 
-/// The address of a port's host network. Each network has one that counts, so a port is taken on all or none of it.
+/// Returns the address of a port's host network. Only one address per network is used, so a port is
+/// either free or taken for the whole network.
 fn address_of<'a>(
     port: &Port,
     capacity: &'a Capacity,

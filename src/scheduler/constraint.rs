@@ -1,4 +1,5 @@
-//! ◆ Conditions on nodes: what an operator means, and what an attribute is on a node.
+//! Evaluates constraints and affinities: attribute resolution and operators.
+//! Pure: no I/O, clock or randomness.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,12 +9,13 @@ use stead_model::{Affinity, Constraint, Node};
 
 use super::version::{Conditions, Flavour, Version};
 
-/// `distinct_hosts`: not a condition on a node alone.
+/// The `distinct_hosts` operator. It depends on other allocations, so it is checked separately.
 pub const DISTINCT_HOSTS: &str = "distinct_hosts";
-/// `distinct_property`: not a condition on a node alone.
+/// The `distinct_property` operator. It depends on other allocations, so it is checked separately.
 pub const DISTINCT_PROPERTY: &str = "distinct_property";
 
-/// What `target` is on `node`: itself, unless it is interpolated. None when the node has no such thing.
+/// Resolves a `${…}` target on `node`; any other target is a literal. Returns `None` if the node
+/// lacks the attribute.
 pub fn resolve<'a>(target: &'a str, node: &'a Node) -> Option<&'a str> {
     let Some(name) = target.strip_prefix("${") else { return Some(target) };
     let name = name.strip_suffix('}').unwrap_or(name);
@@ -35,12 +37,12 @@ pub fn resolve<'a>(target: &'a str, node: &'a Node) -> Option<&'a str> {
     }
 }
 
-/// Whether a condition on `target` may differ between nodes of one computed class.
+/// Whether `target` can differ between nodes of the same computed class.
 pub fn escapes_class(target: &str) -> bool {
     ["${node.unique.", "${attr.unique.", "${meta.unique."].iter().any(|p| target.starts_with(p))
 }
 
-/// What was read from patterns and version conditions once, for all nodes.
+/// Cache of compiled regular expressions and version constraints, shared across nodes.
 #[derive(Debug, Default)]
 pub struct Compiled {
     patterns: BTreeMap<String, Option<Regex>>,
@@ -48,7 +50,7 @@ pub struct Compiled {
 }
 
 impl Compiled {
-    /// Whether `left operator right` holds; a side that the node lacks is none.
+    /// Evaluates `left operator right`. An operand is `None` if the node lacks the attribute.
     pub fn holds(&mut self, operator: &str, left: Option<&str>, right: Option<&str>) -> bool {
         match (operator, left, right) {
             (DISTINCT_HOSTS | DISTINCT_PROPERTY, _, _) => true,
@@ -94,20 +96,21 @@ impl Compiled {
         Version::parse(left).is_some_and(|version| conditions.hold(&version))
     }
 
-    /// Whether `node` meets `constraint`.
+    /// Whether `node` satisfies `constraint`.
     pub fn meets(&mut self, node: &Node, constraint: &Constraint) -> bool {
         let (left, right) = (resolve(&constraint.left, node), resolve(&constraint.right, node));
         self.holds(&constraint.operator, left, right)
     }
 
-    /// Whether `node` is one that `affinity` means.
+    /// Whether `node` matches `affinity`.
     pub fn matches(&mut self, node: &Node, affinity: &Affinity) -> bool {
         let (left, right) = (resolve(&affinity.left, node), resolve(&affinity.right, node));
         self.holds(&affinity.operator, left, right)
     }
 }
 
-/// Go's `\z` is Rust's `\z`; Go's `(?P<n>…)` too. What differs is that Go's classes are ASCII.
+/// Translates a Go regular expression. The syntax is compatible, except that Go's `\d`, `\w`, `\s`
+/// and `\b` are ASCII-only.
 fn go_pattern(text: &str) -> Cow<'_, str> {
     let ascii = ["\\d", "\\w", "\\s", "\\b", "\\D", "\\W", "\\S", "\\B"];
     if !ascii.iter().any(|class| text.contains(class)) {
@@ -141,7 +144,7 @@ fn set(text: &str) -> Vec<&str> {
     text.split(',').map(str::trim).collect()
 }
 
-/// As whole numbers when both are, else as numbers, else as text.
+/// Compares as integers if both operands parse as such, else as floats, else as strings.
 fn ordered(operator: &str, left: &str, right: &str) -> bool {
     let order = if let (Ok(a), Ok(b)) = (left.parse::<i64>(), right.parse::<i64>()) {
         Some(a.cmp(&b))
@@ -158,7 +161,8 @@ fn ordered(operator: &str, left: &str, right: &str) -> bool {
     })
 }
 
-/// Go reads a float with underscores between its digits, but no whole number.
+/// Parses a float as Go does, allowing underscores between digits. Go's integer parser does not
+/// allow them.
 fn float(text: &str) -> Option<f64> {
     if !text.contains('_') {
         return text.parse().ok();
@@ -171,7 +175,7 @@ fn float(text: &str) -> Option<f64> {
     if between_digits { parts.concat().parse().ok() } else { None }
 }
 
-/// A condition as people see it in the explanation of a placement.
+/// Formats a constraint for placement metrics.
 pub fn text(constraint: &Constraint) -> String {
     match constraint.operator.as_str() {
         "is_set" | "is_not_set" => format!("{} {}", constraint.left, constraint.operator),

@@ -1,5 +1,5 @@
-//! ◆ How often each value of a node's property is used by a job's allocations: what `distinct_property` limits and
-//! what spreads even out. And `distinct_hosts`.
+//! Counts a job's allocations per value of a node property, for `distinct_property` and `spread`.
+//! Also detects `distinct_hosts`. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use stead_model::{Allocation, Constraint, Node};
 use super::constraint::{DISTINCT_HOSTS, DISTINCT_PROPERTY, resolve};
 use super::input::Lookup;
 
-/// How often each value of one property is used.
+/// Allocation counts per value of one node property.
 #[derive(Debug, Clone)]
 pub struct PropertyUse {
-    /// The property: `${meta.rack}`.
+    /// The property, for example `${meta.rack}`.
     pub attribute: String,
-    /// The group whose allocations count; none for all of the job.
+    /// The group whose allocations are counted, or `None` for the whole job.
     group: Option<String>,
     counts: BTreeMap<String, i64>,
 }
 
 impl PropertyUse {
-    /// Counts the property over those of `allocs` that are to go on.
+    /// Counts the non-terminal allocations in `allocs`.
     pub fn of<'a>(
         attribute: &str,
         group: Option<&str>,
@@ -39,7 +39,8 @@ impl PropertyUse {
         property
     }
 
-    /// An allocation of `group` comes to `node` (1) or leaves it (−1).
+    /// Records that an allocation of `group` is added to (`by` = 1) or removed from (`by` = -1)
+    /// `node`.
     pub fn change(&mut self, group: &str, node: &Node, by: i64) {
         if self.group.as_deref().is_some_and(|only| only != group) {
             return;
@@ -55,18 +56,18 @@ impl PropertyUse {
         }
     }
 
-    /// How often `value` is used.
+    /// Returns the number of allocations on nodes with this value.
     pub fn used(&self, value: &str) -> i64 {
         self.counts.get(value).copied().unwrap_or(0)
     }
 
-    /// The counts of all values that are used.
+    /// Returns the counts of all values in use.
     pub fn counts(&self) -> &BTreeMap<String, i64> {
         &self.counts
     }
 }
 
-/// `distinct_property` with its limit.
+/// A `distinct_property` constraint with its limit.
 #[derive(Debug, Clone)]
 pub struct DistinctProperty {
     usage: PropertyUse,
@@ -74,7 +75,8 @@ pub struct DistinctProperty {
 }
 
 impl DistinctProperty {
-    /// Those among `constraints`; `group` is theirs, none for the job's.
+    /// Builds one checker per `distinct_property` in `constraints`. `group` is `None` for job-level
+    /// constraints.
     pub fn among<'a>(
         constraints: &'a [Constraint],
         group: Option<&'a str>,
@@ -87,7 +89,8 @@ impl DistinctProperty {
         })
     }
 
-    /// Whether one more may come to `node`, and if not, why.
+    /// Checks whether `node` can take another allocation. The error is the reason shown in
+    /// placement metrics.
     pub fn allows(&self, node: &Node) -> Result<(), String> {
         let attribute = &self.usage.attribute;
         let Some(value) = resolve(attribute, node) else {
@@ -106,13 +109,14 @@ impl DistinctProperty {
         ))
     }
 
-    /// An allocation of `group` comes to `node` (1) or leaves it (−1).
+    /// Records that an allocation of `group` is added to (`by` = 1) or removed from (`by` = -1)
+    /// `node`.
     pub fn change(&mut self, group: &str, node: &Node, by: i64) {
         self.usage.change(group, node, by);
     }
 }
 
-/// Whether `distinct_hosts` is among them. Nomad: the value `false` switches it off.
+/// Whether `constraints` include `distinct_hosts`. As in Nomad, the value `false` disables it.
 pub fn wants_distinct_hosts(constraints: &[Constraint]) -> bool {
     constraints.iter().any(|c| c.operator == DISTINCT_HOSTS && c.right != "false")
 }

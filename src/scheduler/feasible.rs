@@ -1,7 +1,9 @@
-//! ◆ Whether a node may run a group at all, whatever room it has.
+//! Feasibility: whether a node can run a task group at all, regardless of free capacity.
 //!
-//! Most conditions give the same answer for all nodes of one computed class, so they are looked at once per class. Those
-//! on attributes that are unique to a node "escape" the class and are looked at on each.
+//! Most checks give the same result for all nodes of a computed class, so they run once per class.
+//! Checks on node-unique attributes "escape" the class and run on every node.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,12 +15,13 @@ use stead_model::{Constraint, Job, Node, TaskGroup};
 use super::constraint::{Compiled, DISTINCT_HOSTS, DISTINCT_PROPERTY, escapes_class, text};
 use super::input::NodeSet;
 
-/// What a node must be to run a group.
+/// The feasibility checks of one task group.
 #[derive(Debug)]
 pub struct Requirements {
     shared: Vec<Check>,
     escaped: Vec<Check>,
-    /// By class: not looked at yet, feasible, or the first condition that is not met.
+    /// Cached result per class: `None` if not checked yet, otherwise feasible or the index of the
+    /// first failed check.
     classes: Vec<Option<Result<(), usize>>>,
 }
 
@@ -39,17 +42,18 @@ enum What {
         writable: bool,
     },
     Device(String),
-    /// What no node of this version has. A task that runs without it does harm: a database without its volume loses what it is told.
+    /// A feature that this version does not implement, so no node passes. Running without it would
+    /// do harm: a database without its volume would lose data.
     Missing,
 }
 
 impl Requirements {
-    /// What a node must be to run `group` of `job`.
+    /// Collects the checks for `group` of `job`.
     pub fn of(job: &Job, group: &TaskGroup, nodes: &NodeSet) -> Self {
         let mut all = Vec::new();
         let drivers: BTreeSet<String> = group.tasks.iter().map(|t| t.driver.clone()).collect();
         for driver in drivers {
-            // Nomad: the list of what is missing does not say what; here and below it does.
+            // Unlike Nomad's, these labels name the missing driver, network, volume or device.
             all.push(Check {
                 label: format!("missing drivers: {driver}"),
                 what: What::Driver(driver),
@@ -95,13 +99,13 @@ impl Requirements {
         Self { shared, escaped, classes: vec![None; nodes.classes()] }
     }
 
-    /// Whether the node at a place of `nodes` may run the group, and if not, which condition says so.
+    /// Checks the node at index `at` of `nodes`. The error is the label of the first failed check.
     pub fn allow(&mut self, nodes: &NodeSet, at: u32, compiled: &mut Compiled) -> Result<(), &str> {
         let node = nodes.node(at);
         let class = nodes.class(at).map(|class| class as usize);
         let known = class.and_then(|class| self.classes.get(class).copied().flatten());
         let shared = known.unwrap_or_else(|| {
-            // Always the same one, which the processor's cache has.
+            // Always check the same representative node, which stays in the CPU cache.
             let example = nodes.class(at).map_or(&**node, |class| nodes.example(class));
             first_unmet(&self.shared, example, compiled)
         });
@@ -113,18 +117,18 @@ impl Requirements {
             .map_err(|unmet| self.escaped[unmet].label.as_str())
     }
 
-    /// Whether a node that is not among those of the evaluation may run the group.
+    /// Checks a node that is not in the evaluation's node set.
     pub fn allow_one(&self, node: &Node, compiled: &mut Compiled) -> bool {
         first_unmet(&self.shared, node, compiled).is_ok()
             && first_unmet(&self.escaped, node, compiled).is_ok()
     }
 
-    /// Whether some condition must be looked at on each node.
+    /// Whether any check must run on every node.
     pub fn escapes(&self) -> bool {
         !self.escaped.is_empty()
     }
 
-    /// The classes that were looked at, and whether they are feasible.
+    /// Returns the classes checked so far, and whether each is feasible.
     pub fn classes(&self) -> impl Iterator<Item = (u32, bool)> + '_ {
         (0u32..).zip(&self.classes).filter_map(|(class, known)| Some((class, (*known)?.is_ok())))
     }
@@ -170,7 +174,7 @@ impl Check {
     }
 }
 
-/// Whether a device is what a job calls by its type, by vendor and type, or by all three names.
+/// Whether `device` matches a request of the form `type`, `vendor/type` or `vendor/type/model`.
 fn is_device(device: &NodeDevice, name: &str) -> bool {
     let NodeDevice { vendor, kind, name: model, .. } = device;
     match name.splitn(3, '/').collect::<Vec<_>>()[..] {
@@ -181,29 +185,30 @@ fn is_device(device: &NodeDevice, name: &str) -> bool {
     }
 }
 
-/// Whether `group` needs what few nodes have, or none: where it is missing now is no place that the job does not want.
+/// Whether `group` needs a device or an unsupported feature. A node that lacks it counts as a
+/// placement failure, not as one that the job excludes.
 pub(crate) fn is_demanding(group: &TaskGroup) -> bool {
     missing(group).next().is_some()
         || group.tasks.iter().any(|task| !task.resources.devices.is_empty())
 }
 
-/// What `group` needs and no node has yet.
+/// Returns labels for the unsupported features that `group` needs.
 fn missing(group: &TaskGroup) -> impl Iterator<Item = String> {
     let volumes = group.volumes.values().filter_map(|volume| match volume.kind.as_str() {
         "csi" => Some(format!("missing CSI Volume {}", volume.source)),
-        // Those are volumes that the servers make.
+        // These are dynamic host volumes, which the servers would have to create.
         _ if volume.sticky || volume.per_alloc => {
-            Some(format!("missing compatible host volumes: {} of its own", volume.source))
+            Some(format!("missing compatible host volumes: {} (sticky or per_alloc)", volume.source))
         }
         _ => None,
     });
     let meshed = group.all_services().filter(|service| service.connect.is_some());
     let meshed = meshed
-        .map(|service| format!("missing Consul: service {} is one of its mesh", service.name));
+        .map(|service| format!("missing Consul: service {} uses Consul Connect", service.name));
     volumes.chain(meshed)
 }
 
-/// Whether `driver` works on `node`.
+/// Whether `driver` is detected and healthy on `node`.
 pub fn has_driver(node: &Node, driver: &str) -> bool {
     if let Some(info) = node.drivers.get(driver) {
         return info.detected && info.healthy;
@@ -224,11 +229,12 @@ fn has_network_mode(node: &Node, mode: &str) -> bool {
         || resources.node_networks.iter().any(|network| network.mode == mode)
 }
 
-/// The class of `node`: a hash of all that [`Requirements`] may ask of it and that is not unique to it.
+/// Computes the class of `node`: a hash of every non-unique property that [`Requirements`] can
+/// check.
 pub fn computed_class(node: &Node) -> String {
     let mut text = String::new();
     let mut add = |key: &str, value: &str| {
-        // Lengths keep two different lists from reading the same. Writing to a String cannot fail.
+        // Length prefixes make the encoding unambiguous. Writing to a `String` cannot fail.
         let _ = write!(text, "{}:{key}={}:{value};", key.len(), value.len());
     };
     add("datacenter", &node.datacenter);

@@ -1,4 +1,5 @@
-//! ◆ Service and batch jobs: reconcile, then find a place for each name that wants one.
+//! Scheduler for service and batch jobs: reconciles, then places each requested allocation.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::placer::{Placed, Placer, Wish};
 use super::reconcile::{Changes, Place, Reconciler, Stop, reason};
 use super::reschedule;
 
-/// Decides about a service or batch job.
+/// Schedules an evaluation of a service or batch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
     let mut placer = Placer::new(input, seed);
     let changes = Reconciler::new(input, &mut placer, now).reconcile();
@@ -25,14 +26,14 @@ pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
     draft.finish()
 }
 
-/// A plan in the making.
+/// Builds the plan and outcome of one evaluation.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     pub(crate) input: &'a Input<'a>,
     pub(crate) placer: Placer<'a>,
     pub(crate) now: Timestamp,
     pub(crate) outcome: Outcome,
-    /// How many had to go, by the group they had to go for.
+    /// Number of preempted allocations, by the group that preempted them.
     preemptions: BTreeMap<String, u64>,
 }
 
@@ -105,13 +106,14 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// An allocation as it becomes where it is.
+    /// Adds a new or updated allocation to the plan.
     pub(crate) fn update(&mut self, alloc: Allocation) {
         let node = alloc.node_id.clone();
         self.outcome.plan.node_allocation.entry(node).or_default().push(alloc);
     }
 
-    /// Ends an allocation. Its room must have been given to the placer before.
+    /// Adds a stop to the plan. The caller must already have released its resources with
+    /// `Placer::leave`.
     pub(crate) fn stop(&mut self, stop: &Stop) {
         let mut ended = stop.alloc.detached();
         ended.desired_status = DesiredStatus::Stop;
@@ -190,7 +192,7 @@ impl<'a> Draft<'a> {
         self.update(alloc);
     }
 
-    /// A new allocation, its room taken.
+    /// Builds a new allocation and reserves its resources in the placer.
     pub(crate) fn allocation(
         &mut self,
         job: &Arc<Job>,
@@ -224,7 +226,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Makes those go that have to for this one.
+    /// Adds the evictions that a placement requires to the plan. Returns the evicted IDs.
     fn evict(&mut self, group: &str, by: &AllocId, placed: &Placed) -> Vec<AllocId> {
         for victim in &placed.preempted {
             let mut evicted = victim.detached();
@@ -255,7 +257,8 @@ impl<'a> Draft<'a> {
         self.outcome
     }
 
-    /// The evaluation that waits for room: a new one, or this one again.
+    /// Returns the blocked evaluation that waits for capacity. If the current evaluation is already
+    /// blocked, it is reused.
     pub(crate) fn blocked(
         &mut self,
         class_eligibility: BTreeMap<String, bool>,
@@ -288,7 +291,7 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// What people are told of an allocation that has to go.
+/// Summarizes a preempted allocation for the plan annotations.
 fn stub(alloc: &Allocation) -> serde_json::Value {
     serde_json::json!({
         "ID": alloc.id,
@@ -302,7 +305,7 @@ fn stub(alloc: &Allocation) -> serde_json::Value {
     })
 }
 
-/// Nodes the allocation that is replaced, and those before it, failed on.
+/// Returns the nodes on which `previous` and its predecessors failed.
 fn penalised(previous: Option<&Allocation>) -> Vec<NodeId> {
     let Some(alloc) = previous.filter(|alloc| alloc.client_status == ClientStatus::Failed) else {
         return Vec::new();

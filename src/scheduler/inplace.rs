@@ -1,17 +1,20 @@
-//! ◆ Whether a changed group can be changed where its allocations are, or must be replaced.
+//! Decides whether a changed group can be updated in place or needs a destructive update.
 //!
 //! ```text
 //! destructive                                       in place
 //! tasks added, removed, renamed                     services without connect, their checks
 //! driver, user, config, env, artifacts, templates   kill_timeout, kill_signal, leader, lifecycle
 //! vault, secrets, identities, csi_plugin            shutdown_delay, actions, dispatch payload
-//! volume_mounts, merged meta, logs.disabled         restart (but render_templates), reschedule, migrate,
-//! cpu, cores, memory, memory_max, devices, numa     update, disconnect, count, scaling
-//! ephemeral_disk, networks, volumes, consul         constraints, affinities, spreads (the node is asked again)
+//! volume_mounts, merged meta, logs.disabled         restart (except render_templates), reschedule,
+//! cpu, cores, memory, memory_max, devices, numa     migrate, update, disconnect, count, scaling
+//! ephemeral_disk, networks, volumes, consul         constraints, affinities, spreads (re-checked)
 //! ```
 //!
-//! Nomad replaces allocations for any change of a template. Here a new text is rendered where the task is, if the task goes
-//! on when its file changes. One that would be restarted is replaced: so its instances are not all away at once.
+//! Nomad replaces allocations on any template change. Here a change to the template text is applied
+//! in place if the task keeps running when the file changes. A task that would restart is replaced
+//! instead, so that its instances do not all go down at once.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ use stead_model::network::NetworkResource;
 use stead_model::task::Template;
 use stead_model::{Job, Resources, Service, Task, TaskGroup};
 
-/// Whether group `name` differs between two versions so that its allocations must be replaced.
+/// Whether the change to group `name` between two job versions is destructive.
 pub fn must_replace(old: &Job, new: &Job, name: &str) -> bool {
     let (Some(a), Some(b)) = (old.group(name), new.group(name)) else { return true };
     if std::ptr::eq(a, b) {
@@ -59,13 +62,14 @@ fn task_differs(a: &Task, b: &Task) -> bool {
         || connect_differs(&a.services, &b.services)
 }
 
-/// Whether a task of the group has other templates.
+/// Whether the templates of any task in the group have changed.
 pub fn are_rewritten(old: &Job, new: &Job, group: &str) -> bool {
     let groups = old.group(group).zip(new.group(group));
     groups.is_some_and(|(old, new)| !old.has_templates_of(new))
 }
 
-/// A new text is written for a task that runs and hears of it. With `noop` it would not, and one that has ended reads nothing.
+/// Whether a template change is destructive. New text is applied in place only if the task is
+/// long-running and is notified by `signal` or `script`. With `noop` it would miss the change.
 fn templates_differ(a: &Task, b: &Task) -> bool {
     let runs_on = b.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.sidecar);
     let (a, b) = (&a.templates, &b.templates);
@@ -89,7 +93,7 @@ fn resources_differ(a: &Resources, b: &Resources) -> bool {
         || networks_differ(&a.networks, &b.networks)
 }
 
-/// Ports are compared as a set: their order means nothing.
+/// Ports are compared regardless of order.
 fn networks_differ(a: &[NetworkResource], b: &[NetworkResource]) -> bool {
     let same = |(a, b): (&NetworkResource, &NetworkResource)| {
         a.mode == b.mode
@@ -120,7 +124,7 @@ fn connect_differs(a: &[Service], b: &[Service]) -> bool {
     connects(a) != connects(b)
 }
 
-/// The meta a task sees: its own over its group's over its job's.
+/// Returns a task's effective meta. Task values override group values, which override job values.
 fn meta<'a>(job: &'a Job, group: &'a TaskGroup, task: &'a Task) -> BTreeMap<&'a str, &'a str> {
     [&job.meta, &group.meta, &task.meta]
         .into_iter()
@@ -146,7 +150,7 @@ mod tests {
         let task = |template| Task { templates: vec![template], ..Task::default() };
         let differ = |a, b| templates_differ(&task(a), &task(b));
         assert!(!differ(template("signal", "a"), template("signal", "b")));
-        assert!(differ(template("noop", "a"), template("noop", "b")), "nobody would tell it");
+        assert!(differ(template("noop", "a"), template("noop", "b")), "the task would not be notified");
         assert!(!differ(template("restart", "a"), template("restart", "a")));
         assert!(differ(template("restart", "a"), template("restart", "b")));
         assert!(differ(template("signal", "a"), template("noop", "b")));
@@ -155,6 +159,6 @@ mod tests {
         assert!(templates_differ(&task(template("signal", "a")), &Task::default()));
         let lifecycle = Some(Lifecycle { hook: "prestart".to_owned(), sidecar: false });
         let once = |text| Task { lifecycle: lifecycle.clone(), ..task(template("signal", text)) };
-        assert!(templates_differ(&once("a"), &once("b")), "it has ended");
+        assert!(templates_differ(&once("a"), &once("b")), "the task has already exited");
     }
 }

@@ -1,4 +1,5 @@
-//! ◆ Everything a decision may depend on.
+//! Scheduler input: the evaluation, its job, candidate nodes and configuration.
+//! Pure: no I/O, clock or randomness.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,29 +16,30 @@ use stead_model::{
     NodeId, Timestamp, glob,
 };
 
-/// Everything a decision may depend on, beside the seed and the time.
+/// Everything that scheduling depends on, apart from the seed and the time.
 #[derive(Debug, Clone)]
 pub struct Input<'a> {
-    /// The evaluation.
+    /// The evaluation to process.
     pub eval: &'a Evaluation,
-    /// Its job; none when it was purged.
+    /// The job, or `None` if it was purged.
     pub job: Option<Arc<Job>>,
-    /// All allocations of the job, also ended ones.
+    /// All allocations of the job, including terminal ones.
     pub allocs: Vec<Arc<Allocation>>,
-    /// The job's newest deployment.
+    /// The job's latest deployment.
     pub deployment: Option<Arc<Deployment>>,
-    /// Where the job may run.
+    /// Ready nodes in the job's pool and datacenters.
     pub nodes: Arc<NodeSet>,
-    /// The scheduler's settings.
+    /// Scheduler configuration.
     pub config: &'a Config,
-    /// The state all this was taken from.
+    /// Index of the state snapshot that this input was read from.
     pub snapshot_index: Index,
-    /// The rest of that state, one thing at a time.
+    /// Access to the rest of that snapshot.
     pub lookup: &'a dyn Lookup,
 }
 
 impl Input<'_> {
-    /// Which scheduler decides. Nomad: the evaluation of a stopped or purged job always says service.
+    /// Returns the scheduler type. The job's type takes precedence, because in Nomad the evaluation
+    /// of a stopped or purged job always has type `service`.
     pub fn kind(&self) -> JobType {
         match (&self.job, self.eval.kind.as_str()) {
             (Some(job), _) => job.kind,
@@ -48,7 +50,7 @@ impl Input<'_> {
         }
     }
 
-    /// An evaluation of the same job that comes after this one.
+    /// Creates a follow-up evaluation for the same job.
     pub fn next_eval(&self, id: EvalId, triggered_by: EvalTrigger, now: Timestamp) -> Evaluation {
         let eval = self.eval;
         Evaluation {
@@ -66,37 +68,39 @@ impl Input<'_> {
         }
     }
 
-    /// Whether nothing of the job should run.
+    /// Whether the job is stopped or purged.
     pub fn is_stopped(&self) -> bool {
         self.job.as_ref().is_none_or(|job| job.is_stopped())
     }
 }
 
-/// One thing of a snapshot at a time.
+/// Point lookups in a state snapshot.
 pub trait Lookup: fmt::Debug {
-    /// The node of that id.
+    /// Returns a node by ID.
     fn node(&self, id: &NodeId) -> Option<Arc<Node>>;
-    /// What is taken on a node.
+    /// Returns the resources allocated on a node.
     fn usage(&self, id: &NodeId) -> Cow<'_, NodeUse>;
-    /// The allocation of that id.
+    /// Returns an allocation by ID.
     fn alloc(&self, id: &AllocId) -> Option<Arc<Allocation>>;
-    /// Allocations on a node that its node has not ended, of all jobs.
+    /// Returns a node's allocations, of all jobs, that are not client-terminal.
     fn allocs_on(&self, id: &NodeId) -> Vec<Arc<Allocation>>;
-    /// A version of a job.
+    /// Returns one version of a job.
     fn job_version(&self, key: &JobKey, version: u64) -> Option<Arc<Job>>;
-    /// Whether the job is looked at again in this time because it rolls on.
+    /// Whether a rolling-update evaluation of the job is already due in the given time range.
     fn will_roll(&self, key: &JobKey, within: Range<Timestamp>) -> bool;
 }
 
-/// The ready nodes of one pool and some data centres. Made once per change of the nodes, not once per evaluation.
+/// The ready nodes of one pool and a set of datacenters. Built when nodes change and shared between
+/// evaluations.
 #[derive(Debug, Default)]
 pub struct NodeSet {
     nodes: Vec<Arc<Node>>,
-    /// Copies that lie side by side: most nodes that are looked at are never fetched from memory.
+    /// `ids`, `capacities` and `classes` are contiguous copies, so most candidate nodes are never
+    /// dereferenced.
     ids: Vec<NodeId>,
     capacities: Vec<Capacity>,
     classes: Vec<Option<u32>>,
-    /// The first node of each class.
+    /// The first node of each computed class.
     examples: Vec<Arc<Node>>,
     at: HashMap<NodeId, u32>,
     by_datacenter: BTreeMap<String, i64>,
@@ -104,7 +108,8 @@ pub struct NodeSet {
 }
 
 impl NodeSet {
-    /// Those of `nodes` that are in `pool` (`all` means any) and a data centre that one of the patterns matches.
+    /// Selects the ready nodes that are in `pool` and in a datacenter matching one of the patterns.
+    /// The pool `all` matches every node.
     pub fn new<'a>(
         nodes: impl IntoIterator<Item = &'a Arc<Node>>,
         pool: &str,
@@ -133,73 +138,73 @@ impl NodeSet {
         set
     }
 
-    /// How many there are.
+    /// Returns the number of nodes.
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set has no nodes.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// The node at a place.
+    /// Returns the node at index `at`.
     pub fn node(&self, at: u32) -> &Arc<Node> {
         &self.nodes[at as usize]
     }
 
-    /// The id of the node at a place.
+    /// Returns the ID of the node at index `at`.
     pub fn id(&self, at: u32) -> &NodeId {
         &self.ids[at as usize]
     }
 
-    /// What the node at a place has.
+    /// Returns the capacity of the node at index `at`.
     pub fn capacity(&self, at: u32) -> &Capacity {
         &self.capacities[at as usize]
     }
 
-    /// The class of the node at a place.
+    /// Returns the class index of the node at index `at`.
     pub fn class(&self, at: u32) -> Option<u32> {
         self.classes[at as usize]
     }
 
-    /// The name of a class.
+    /// Returns the computed class string of a class index.
     pub fn class_name(&self, class: u32) -> &str {
         &self.example(class).computed_class
     }
 
-    /// The node that stands for all of its class.
+    /// Returns the representative node of a class.
     pub fn example(&self, class: u32) -> &Node {
         &self.examples[class as usize]
     }
 
-    /// How many classes there are.
+    /// Returns the number of classes.
     pub fn classes(&self) -> usize {
         self.examples.len()
     }
 
-    /// The place of a node; none when it is not among them.
+    /// Returns the index of a node, or `None` if it is not in the set.
     pub fn place(&self, id: &NodeId) -> Option<u32> {
         self.at.get(id).copied()
     }
 
-    /// Ready nodes by data centre.
+    /// Returns the number of ready nodes per datacenter.
     pub fn by_datacenter(&self) -> &BTreeMap<String, i64> {
         &self.by_datacenter
     }
 
-    /// Nodes in the pool, ready or not.
+    /// Returns the number of nodes in the pool, ready or not.
     pub fn in_pool(&self) -> i64 {
         self.in_pool
     }
 }
 
-/// Whether a node is in the job's pool and data centres, ready or not.
+/// Whether a node is in the job's pool and datacenters, ready or not.
 pub fn may_host(node: &Node, job: &Job) -> bool {
     is_in_pool(node, &job.node_pool) && in_datacenters(node, &job.datacenters)
 }
 
-/// Whether a node is in a pool: `all` has every node, and no name means `default`.
+/// Whether a node is in a pool. `all` contains every node, and an empty name means `default`.
 fn is_in_pool(node: &Node, pool: &str) -> bool {
     match pool {
         "all" => true,
@@ -208,56 +213,57 @@ fn is_in_pool(node: &Node, pool: &str) -> bool {
     }
 }
 
-/// Whether one of the patterns matches the node's data centre. `*` matches any run of characters, `?` one.
+/// Whether a pattern matches the node's datacenter. `*` matches any sequence of characters and `?`
+/// matches one.
 pub fn in_datacenters(node: &Node, patterns: &[String]) -> bool {
     patterns.iter().any(|pattern| glob::fits(pattern, &node.datacenter))
 }
 
-/// How nodes with room are preferred.
+/// Scoring algorithm for nodes with enough capacity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Algorithm {
-    /// Full ones first.
+    /// Prefer the most utilized nodes.
     #[default]
     #[serde(alias = "")]
     Binpack,
-    /// Empty ones first.
+    /// Prefer the least utilized nodes.
     Spread,
 }
 
-/// The scheduler's settings, in the JSON of Nomad's operator API.
+/// Scheduler configuration, in the JSON format of Nomad's operator API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_excessive_bools, reason = "Nomad's settings are these flags")]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors Nomad's configuration")]
 pub struct Config {
-    /// How nodes with room are preferred.
+    /// Node scoring algorithm.
     pub scheduler_algorithm: Algorithm,
-    /// Who may make others go.
+    /// Job types that may preempt.
     pub preemption_config: Preemption,
-    /// Whether `memory_max` has effect.
+    /// Whether `memory_max` takes effect.
     pub memory_oversubscription_enabled: bool,
-    /// Whether only operators may register jobs.
+    /// Whether job registration is restricted to operators.
     pub reject_job_registration: bool,
-    /// Whether evaluations wait.
+    /// Whether the evaluation broker is paused.
     pub pause_eval_broker: bool,
-    /// When it was first set.
+    /// Raft index at which the configuration was first set.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
-/// Which jobs may make allocations of lower priority go.
+/// Job types that may preempt lower-priority allocations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_excessive_bools, reason = "Nomad's settings are these flags")]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors Nomad's configuration")]
 pub struct Preemption {
-    /// System jobs.
+    /// Enables preemption for system jobs.
     pub system_scheduler_enabled: bool,
-    /// Sysbatch jobs.
+    /// Enables preemption for sysbatch jobs.
     pub sys_batch_scheduler_enabled: bool,
-    /// Batch jobs.
+    /// Enables preemption for batch jobs.
     pub batch_scheduler_enabled: bool,
-    /// Service jobs.
+    /// Enables preemption for service jobs.
     pub service_scheduler_enabled: bool,
 }
 
@@ -273,7 +279,7 @@ impl Default for Preemption {
 }
 
 impl Preemption {
-    /// Whether jobs of this kind may make others go.
+    /// Whether jobs of this type may preempt.
     pub fn allows(&self, kind: JobType) -> bool {
         match kind {
             JobType::Service => self.service_scheduler_enabled,

@@ -1,4 +1,5 @@
-//! ◆ What holds for any plan. Tests ask it about every plan they see.
+//! Invariants of every plan. The scheduler tests check them on each plan they produce.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use stead_model::{AllocId, Allocation, ClientStatus};
 use super::input::Input;
 use super::outcome::Outcome;
 
-/// What is wrong with `outcome` as an answer to `input`; nothing if all is well.
+/// Returns the invariants that `outcome` violates for `input`.
 pub fn problems(input: &Input<'_>, outcome: &Outcome) -> Vec<String> {
     let mut problems = Vec::new();
     nodes_hold_what_they_get(input, outcome, &mut problems);
@@ -16,11 +17,12 @@ pub fn problems(input: &Input<'_>, outcome: &Outcome) -> Vec<String> {
     groups_are_not_exceeded(input, outcome, &mut problems);
     follow_ups_exist(outcome, &mut problems);
     if !outcome.failed.is_empty() && outcome.blocked.is_none() {
-        problems.push("something could not be placed and nothing waits for room".to_owned());
+        problems.push("a placement failed, but there is no blocked evaluation".to_owned());
     }
     for (group, queued) in &outcome.queued {
         if (*queued > 0) != outcome.failed.contains_key(group) {
-            problems.push(format!("group `{group}` queues {queued} but does not say why"));
+            problems.push(format!("group `{group}` has {queued} queued allocations, which contradicts its failure \
+             metrics"));
         }
     }
     problems
@@ -66,7 +68,7 @@ fn nodes_hold_what_they_get(input: &Input<'_>, outcome: &Outcome, problems: &mut
             problems.push(format!("node {id} lacks {shortage}"));
         }
         for alloc in allocs.iter().filter(|alloc| alloc.node_id != *id) {
-            problems.push(format!("alloc {} is filed under node {id}", alloc.id));
+            problems.push(format!("alloc {} is listed under the wrong node {id}", alloc.id));
         }
     }
 }
@@ -78,27 +80,28 @@ fn ids_are_unique(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<Strin
             problems.push(format!("alloc {} is in the plan twice", alloc.id));
         }
         if alloc.job.is_some() || alloc.job_version.is_none() {
-            problems.push(format!("alloc {} does not name its job by version", alloc.id));
+            problems.push(format!("alloc {} does not reference its job by version", alloc.id));
         }
     }
     for alloc in stopped(outcome).filter(|alloc| is_new(input, &alloc.id)) {
         let preempted = outcome.plan.node_preemptions.values().flatten().any(|a| a.id == alloc.id);
         if !preempted {
-            problems.push(format!("alloc {} is stopped and is none of this job", alloc.id));
+            problems.push(format!("stopped alloc {} does not belong to this job", alloc.id));
         }
     }
 }
 
-/// No group has more allocations afterwards than it wants, canaries and replacements for unknown ones aside.
+/// Checks that no group exceeds its count after the plan, ignoring canaries and allocations on
+/// disconnected nodes.
 fn groups_are_not_exceeded(input: &Input<'_>, outcome: &Outcome, problems: &mut Vec<String>) {
     let Some(job) = input.job.as_ref().filter(|job| !job.is_stopped()) else {
         if placed(outcome).any(|alloc| is_new(input, &alloc.id)) {
-            problems.push("something is placed for a job that is stopped".to_owned());
+            problems.push("an allocation is placed for a stopped job".to_owned());
         }
         return;
     };
     let gone: BTreeSet<&AllocId> = stopped(outcome).map(|alloc| &alloc.id).collect();
-    // Those whose node is not heard of may have a replacement beside them.
+    // An allocation on a disconnected node may coexist with its replacement.
     let unknown: BTreeSet<&AllocId> = placed(outcome)
         .filter(|alloc| alloc.client_status == ClientStatus::Unknown)
         .map(|alloc| &alloc.id)
@@ -129,14 +132,14 @@ fn groups_are_not_exceeded(input: &Input<'_>, outcome: &Outcome, problems: &mut 
         let is_system =
             matches!(job.kind, stead_model::JobType::System | stead_model::JobType::Sysbatch);
         if is_system && !fresh.is_empty() && per_node.values().any(|count| *count > 1) {
-            problems.push(format!("group `{}` is twice on a node", group.name));
+            problems.push(format!("group `{}` has more than one allocation on a node", group.name));
         }
         if !is_system
             && !fresh.is_empty()
             && per_job > most
             && input.eval.status != stead_model::EvalStatus::Blocked
         {
-            problems.push(format!("group `{}` has {per_job} of {most}", group.name));
+            problems.push(format!("group `{}` has {per_job} allocations, but its count is {most}", group.name));
         }
     }
 }
@@ -147,7 +150,7 @@ fn follow_ups_exist(outcome: &Outcome, problems: &mut Vec<String>) {
         if !known.contains(&alloc.followup_eval_id)
             && outcome.plan.eval_id != alloc.followup_eval_id
         {
-            problems.push(format!("alloc {} waits for an evaluation that is not made", alloc.id));
+            problems.push(format!("alloc {} references a follow-up evaluation that does not exist", alloc.id));
         }
     }
 }

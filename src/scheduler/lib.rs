@@ -1,20 +1,24 @@
-//! ◆ Decides which allocations of a job should exist and where: `(Input, seed, now) → Outcome`.
+//! Decides which allocations of a job should exist, and on which nodes:
+//! `(Input, seed, now) → Outcome`.
 //!
 //! ```text
 //! Evaluation + Job + its Allocations + its Deployment + Nodes
-//!    │ reconcile   what is there against what is wanted → place, stop, update, migrate, reschedule, ignore
-//!    │ feasible    may this node run the group at all? once per class of equal nodes
-//!    │ rank        how well does it fit? bin packing, spread, affinity, anti-affinity, penalties
-//!    │ assign      which ports and cores exactly
+//!    │ reconcile   compare actual with desired → place, stop, update, migrate, reschedule, ignore
+//!    │ feasible    filter the nodes that can run the group, once per computed class
+//!    │ rank        score them: bin packing, spread, affinity, anti-affinity, penalties
+//!    │ assign      pick concrete ports and cores
 //!    ▼
-//! Outcome: a Plan without any choice left, what could not be placed and why, evaluations that follow
+//! Outcome: a fully specified Plan, placement failures with reasons, follow-up evaluations
 //! ```
 //!
-//! It never looks at all allocations of the cluster: what is taken on a node is handed in as a sum
-//! ([`Lookup::usage`]), so an evaluation costs what its own job costs. Randomness is a seed, time an argument: the same
-//! input gives the same plan, ids included. [`audit`] says what holds for any plan.
+//! The scheduler never scans all allocations in the cluster. Node usage is passed in already summed
+//! ([`Lookup::usage`]), so the cost of an evaluation depends on its own job. The seed and the time
+//! are arguments: the same input gives the same plan, including IDs. The `invariants` module lists
+//! the properties of every plan.
 //!
-//! `server`'s workers call [`schedule`]; nobody else does.
+//! The server's workers are the only callers of [`schedule`].
+//!
+//! Pure: no I/O, clock or randomness.
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
@@ -42,7 +46,7 @@ pub use outcome::Outcome;
 use stead_model::Timestamp;
 use stead_model::job::JobType;
 
-/// Decides what is to be done about `input.eval`.
+/// Computes the plan for `input.eval`.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
     match input.kind() {
         JobType::Service | JobType::Batch => generic::schedule(input, seed, now),

@@ -1,28 +1,29 @@
-//! ◆ What a decision is.
+//! Scheduler output. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
 use stead_model::{AllocMetric, DeploymentId, Evaluation, Plan};
 
-/// What was decided about an evaluation.
+/// Result of scheduling one evaluation.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Outcome {
-    /// What is to be changed. New allocations come without their job; its version is in them.
+    /// The changes to apply. New allocations carry only their job's version, not the job.
     pub plan: Plan,
-    /// Groups of which something could not be placed, with the reason.
+    /// Placement metrics of the groups that could not be placed completely.
     pub failed: BTreeMap<String, AllocMetric>,
-    /// How many allocations of each group could not be placed.
+    /// Number of unplaced allocations per group.
     pub queued: BTreeMap<String, i64>,
-    /// Evaluations with a time. They must be there before the plan is applied, which refers to them.
+    /// Delayed evaluations. The plan references them, so they must be stored before it is applied.
     pub follow_ups: Vec<Evaluation>,
-    /// The one that waits for room. When it has the evaluation's own id, that one goes on waiting.
+    /// The evaluation that waits for capacity. If it has the ID of the current evaluation, that one
+    /// stays blocked.
     pub blocked: Option<Evaluation>,
-    /// The deployment the job is in, new or old.
+    /// The job's current deployment, new or existing.
     pub deployment_id: DeploymentId,
 }
 
 impl Outcome {
-    /// Whether everything that was wanted has a place.
+    /// Whether every requested allocation was placed.
     pub fn is_complete(&self) -> bool {
         self.failed.is_empty()
     }

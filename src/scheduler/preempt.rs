@@ -1,7 +1,10 @@
-//! ◆ Whose allocations go when there is no room for a job of higher priority.
+//! Preemption: selects allocations to evict when a higher-priority job does not fit.
 //!
-//! Only allocations of jobs whose priority is at least ten lower may go: the lowest priorities first, among equals those
-//! that come nearest to what is lacking, and none that need not.
+//! Only allocations whose priority is at least 10 lower are eligible. The lowest priority is
+//! evicted first, and within one priority the allocation closest in size to the request. Evictions
+//! that turn out to be unnecessary are dropped.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::sync::Arc;
 
@@ -11,12 +14,13 @@ use stead_model::{Allocation, JobKey};
 use super::assign::Ask;
 use super::rank::as_f64;
 
-/// How much lower a priority must be.
+/// Minimum priority difference between the preempting job and a victim.
 const PRIORITY_GAP: i64 = 10;
-/// What every allocation costs that goes beyond what its group would move at once.
+/// Cost added for each eviction beyond a group's `migrate.max_parallel`.
 const CROWD_PENALTY: f64 = 50.0;
 
-/// Who has to go from a node so that `ask` fits; none if that cannot be had, or if it will fit without that.
+/// Returns the allocations to evict from a node so that the request fits. Returns `None` if that is
+/// impossible, or if it will fit once allocations that are already stopping have exited.
 pub fn victims(
     ask: &Ask,
     capacity: &Capacity,
@@ -28,7 +32,7 @@ pub fn victims(
     let may_go = |alloc: &&Arc<Allocation>| {
         priority_of(alloc) <= priority - PRIORITY_GAP && alloc.job_key() != *key
     };
-    // Who was told to go makes room soon: nobody else of this node has to go for it.
+    // Stopping allocations free their resources soon, so do not evict others for them.
     let mut soon = usage.clone();
     others.iter().filter(|alloc| alloc.is_server_terminal()).for_each(|alloc| soon.remove(alloc));
     if ask.fits(capacity, &soon).is_ok() {
@@ -51,7 +55,8 @@ fn priority_of(alloc: &Allocation) -> i64 {
     alloc.job.as_ref().map_or(i64::MAX, |job| job.priority)
 }
 
-/// Who goes next: the holder of a port that is lacking, or the best of the lowest priority.
+/// Picks the next victim: the holder of a conflicting port, or else the cheapest allocation of the
+/// lowest priority.
 fn choose(
     shortage: &Shortage,
     left: &[Arc<Allocation>],
@@ -68,7 +73,7 @@ fn choose(
         .min_by(|a, b| cost(&left[*a]).total_cmp(&cost(&left[*b])))
 }
 
-/// How far an allocation is from just what is asked for.
+/// Relative distance between an allocation's resources and the request.
 fn distance(ask: Sum, alloc: &Allocation) -> f64 {
     let has = Sum::of(&alloc.allocated_resources);
     let part = |wanted: i64, has: i64| {
@@ -91,7 +96,7 @@ fn crowd(alloc: &Allocation, gone: &[Arc<Allocation>]) -> f64 {
     }
 }
 
-/// Lets those stay without whom it fits as well, the highest priority first.
+/// Removes victims that are not needed for the request to fit, highest priority first.
 fn spare(ask: &Ask, capacity: &Capacity, usage: &mut NodeUse, gone: &mut Vec<Arc<Allocation>>) {
     let mut order: Vec<Arc<Allocation>> = gone.clone();
     order.sort_by_key(|alloc| std::cmp::Reverse(priority_of(alloc)));
@@ -105,7 +110,7 @@ fn spare(ask: &Ask, capacity: &Capacity, usage: &mut NodeUse, gone: &mut Vec<Arc
     }
 }
 
-/// How little is lost by these: near 1 for few and unimportant ones.
+/// Scores a set of victims: close to 1 for few, low-priority ones.
 pub fn score(victims: &[Arc<Allocation>]) -> f64 {
     let mut jobs: Vec<(JobKey, i64)> =
         victims.iter().map(|alloc| (alloc.job_key(), priority_of(alloc))).collect();

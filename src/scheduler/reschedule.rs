@@ -1,13 +1,14 @@
-//! ◆ When a failed allocation is replaced: how long the wait is, and whether there are attempts left.
+//! Rescheduling of failed allocations: delay and remaining attempts.
+//! Pure: no I/O, clock or randomness.
 
 use stead_model::allocation::{ClientStatus, DesiredStatus, RescheduleEvent, RescheduleTracker};
 use stead_model::policy::ReschedulePolicy;
 use stead_model::{Allocation, Nanos, Timestamp};
 
-/// Earlier replacements that are remembered where attempts are not limited.
+/// Reschedule events to retain when attempts are unlimited.
 const KEPT_EVENTS: usize = 5;
 
-/// When `alloc` is due to be replaced, if its policy replaces it at all.
+/// Returns the time at which `alloc` should be rescheduled, or `None` if it is not eligible.
 pub fn due(alloc: &Allocation) -> Option<Timestamp> {
     let policy = policy_of(alloc)?;
     let failed_at = ended_at(alloc);
@@ -18,13 +19,14 @@ pub fn due(alloc: &Allocation) -> Option<Timestamp> {
     is_eligible(alloc, policy, failed_at).then(|| failed_at.plus(next_delay(alloc)))
 }
 
-/// The policy of the group as it was placed; none when it never replaces.
+/// Returns the reschedule policy from the allocation's job version, or `None` if rescheduling is
+/// disabled.
 pub fn policy_of(alloc: &Allocation) -> Option<&ReschedulePolicy> {
     let policy = alloc.group()?.reschedule_policy.as_ref()?;
     (policy.unlimited || policy.attempts > 0).then_some(policy)
 }
 
-/// When the last task ended; when that is not known, when the allocation last changed.
+/// Returns the time the last task finished, or the allocation's modify time if that is unknown.
 pub fn ended_at(alloc: &Allocation) -> Timestamp {
     let last = alloc.task_states.values().map(|state| state.finished_at).max();
     last.filter(|time| !time.is_never()).unwrap_or(alloc.modify_time)
@@ -41,7 +43,7 @@ fn is_eligible(alloc: &Allocation, policy: &ReschedulePolicy, failed_at: Timesta
     i64::try_from(used).unwrap_or(i64::MAX) < policy.attempts && next_delay(alloc) < policy.interval
 }
 
-/// How long the wait for the next replacement is.
+/// Returns the delay before `alloc` is rescheduled.
 pub fn next_delay(alloc: &Allocation) -> Nanos {
     let Some(policy) = alloc.group().and_then(|group| group.reschedule_policy.as_ref()) else {
         return Nanos::ZERO;
@@ -50,8 +52,8 @@ pub fn next_delay(alloc: &Allocation) -> Nanos {
     delay(policy, events, ended_at(alloc))
 }
 
-/// The wait after these replacements. Nomad: at its most it starts over when the allocation had lived longer than
-/// that since the last replacement.
+/// Returns the delay that follows `events`. As in Nomad, a delay that has reached `max_delay`
+/// resets if the allocation ran for longer than that.
 pub fn delay(policy: &ReschedulePolicy, events: &[RescheduleEvent], failed_at: Timestamp) -> Nanos {
     let Some(last) = events.last() else { return policy.delay };
     let before = events.len().checked_sub(2).and_then(|at| events.get(at));
@@ -73,7 +75,7 @@ pub fn delay(policy: &ReschedulePolicy, events: &[RescheduleEvent], failed_at: T
     if lived > policy.max_delay { policy.delay } else { policy.max_delay }
 }
 
-/// The record of replacements that the one replacing `alloc` now starts with.
+/// Builds the reschedule tracker for the replacement of `alloc`.
 pub fn tracker(alloc: &Allocation, now: Timestamp) -> RescheduleTracker {
     let mut events: Vec<RescheduleEvent> =
         alloc.reschedule_tracker.as_ref().map(|t| t.events.clone()).unwrap_or_default();

@@ -1,16 +1,16 @@
-//! ◆ Numbers and ids that follow from a seed.
+//! Deterministic random numbers and IDs. Pure: no I/O, clock or randomness.
 
-/// A sequence of numbers that look random (`SplitMix64`) and follow from a seed.
+/// A seeded pseudo-random generator (`SplitMix64`). Not cryptographically secure.
 #[derive(Debug, Clone)]
 pub struct Sequence(u64);
 
 impl Sequence {
-    /// The sequence of this seed.
+    /// Creates a generator from `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
+    /// Returns the next 64-bit value.
     pub fn next_number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,13 +19,13 @@ impl Sequence {
         z ^ (z >> 31)
     }
 
-    /// A number less than `bound`; 0 when there is none. The bias of the multiplication is below 2⁻³².
+    /// Returns a number less than `bound`, or 0 if `bound` is 0. The bias is below 2⁻³².
     pub fn below(&mut self, bound: u32) -> u32 {
         let wide = (self.next_number() >> 32) * u64::from(bound);
         u32::try_from(wide >> 32).unwrap_or(0)
     }
 
-    /// The next id, in the form of a random UUID.
+    /// Returns an ID formatted as a version 4 UUID.
     pub fn uuid(&mut self) -> String {
         uuid::Builder::from_random_bytes(self.bytes()).into_uuid().to_string()
     }

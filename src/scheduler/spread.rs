@@ -1,4 +1,5 @@
-//! ◆ How much a node helps to spread a group over the values of an attribute.
+//! Scores nodes for `spread`, which distributes a group over the values of an attribute.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,21 +10,22 @@ use super::constraint::resolve;
 use super::distinct::PropertyUse;
 use super::input::Lookup;
 
-/// All spreads of one group, the job's included.
+/// The spreads of one group, including the job's.
 #[derive(Debug, Clone)]
 pub struct Spreads(Vec<One>);
 
 #[derive(Debug, Clone)]
 struct One {
     usage: PropertyUse,
-    /// How many allocations each value should have; `None` is the rest. Empty for an even spread.
+    /// Desired allocation count per value. The key `None` covers all other values. Empty for an
+    /// even spread.
     desired: BTreeMap<Option<String>, f64>,
-    /// Its part of all weights.
+    /// This spread's fraction of the total weight.
     share: f64,
 }
 
 impl Spreads {
-    /// The spreads of `group` in `job`, counted over the job's allocations.
+    /// Builds the spreads of `group`, counting the job's existing allocations.
     pub fn of(
         job: &Job,
         group: &TaskGroup,
@@ -53,17 +55,18 @@ impl Spreads {
         Self(spreads.iter().map(one).collect())
     }
 
-    /// Whether there is none.
+    /// Whether the group has no spreads.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// An allocation of `group` comes to `node` (1) or leaves it (−1).
+    /// Records that an allocation of `group` is added to (`by` = 1) or removed from (`by` = -1)
+    /// `node`.
     pub fn change(&mut self, group: &str, node: &Node, by: i64) {
         self.0.iter_mut().for_each(|one| one.usage.change(group, node, by));
     }
 
-    /// The sum over all spreads of how much `node` helps. Nomad: a node without the attribute costs 1.
+    /// Sums the scores of `node` over all spreads. As in Nomad, a missing attribute scores -1.
     pub fn score(&self, node: &Node) -> f64 {
         self.0.iter().map(|one| one.score(node)).sum()
     }
@@ -87,14 +90,15 @@ impl One {
         (wanted - small(used + 1)) / wanted * self.share
     }
 
-    /// Values without a target of their own share what is left.
+    /// Counts the allocations on values without an explicit target.
     fn used_by_the_rest(&self) -> i64 {
         let counts = self.usage.counts().iter();
         let rest = counts.filter(|(value, _)| !self.desired.contains_key(&Some((*value).clone())));
         rest.map(|(_, count)| count).sum()
     }
 
-    /// Nomad: unweighted; least used values gain, and when all are equal each one loses.
+    /// Scores an even spread as Nomad does: unweighted, positive for the least used values, and -1
+    /// if all are equal.
     fn even(&self, value: &str) -> f64 {
         let counts = self.usage.counts();
         let (Some(&min), Some(&max)) = (counts.values().min(), counts.values().max()) else {
@@ -111,7 +115,7 @@ impl One {
     }
 }
 
-/// Counts of allocations are far below 2⁵³.
+/// Allocation counts are far below 2⁵³, so no precision is lost.
 #[expect(clippy::cast_precision_loss, reason = "counts of allocations are small")]
 fn small(count: i64) -> f64 {
     count as f64

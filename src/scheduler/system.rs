@@ -1,4 +1,5 @@
-//! ◆ System and sysbatch jobs: one allocation of each group on every node that may run it.
+//! Scheduler for system and sysbatch jobs: one allocation of each group on every feasible node.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::placer::{Placer, Wish};
 use super::reconcile::{Set, Stop, by_node, ended_unheard, ran_successfully, reason};
 use super::{feasible, inplace};
 
-/// Decides about a system or sysbatch job.
+/// Schedules an evaluation of a system or sysbatch job.
 pub fn schedule(input: &Input<'_>, seed: u64, now: Timestamp) -> Outcome {
     let placer = Placer::new(input, seed);
     let mut system = System {
@@ -78,7 +79,7 @@ impl System<'_> {
         let rest =
             sorted.untainted.into_iter().chain(sorted.reconnecting).chain(sorted.disconnecting);
         let newest = newest(allocs);
-        // What ended before another one ran there says nothing any more.
+        // Ignore terminal allocations that have a successor on the same node.
         let is_past = |alloc: &Arc<Allocation>| {
             let last = newest.get(&alloc.node_id);
             alloc.is_client_terminal() && last.is_some_and(|last| last.id != alloc.id)
@@ -118,14 +119,16 @@ impl System<'_> {
             let is_anywhere = settled.len() > outdated.len();
             self.replace(job, group, outdated, allocs);
             self.fill(job, group, &settled, allocs);
-            // A sysbatch job that waited for a node would never end, and hold up the launches after it.
+            // A sysbatch job that waited for a node would never complete, and would block later
+            // launches.
             if !is_anywhere && !self.is_sysbatch {
                 self.explain_if_nowhere(job, group);
             }
         }
     }
 
-    /// A group need not be for every node, but nobody registers one that is for none: that is a failure, with its reasons.
+    /// Records a placement failure if the group runs on no node. Skipping some nodes is normal, but
+    /// matching none is a mistake that the user must see.
     fn explain_if_nowhere(&mut self, job: &Job, group: &TaskGroup) {
         let runs = |d: &DesiredUpdates| d.place + d.destructive_update + d.ignore > 0;
         let is_told = self.draft.outcome.failed.contains_key(&group.name);
@@ -137,13 +140,14 @@ impl System<'_> {
         }
     }
 
-    /// What one allocation is to the version of the job that is wanted.
+    /// Classifies an allocation against the current version of the job.
     fn standing(&mut self, job: &Arc<Job>, group: &TaskGroup, alloc: &Arc<Allocation>) -> Standing {
         let input = self.draft.input;
         let same =
             alloc.job.as_ref().is_none_or(|old| old.job_modify_index == job.job_modify_index);
         if alloc.is_client_terminal() {
-            // A done sysbatch allocation is done until the job changes; a system one is placed again.
+            // A finished sysbatch allocation stays finished until the job changes. A system
+            // allocation is placed again.
             let done = self.is_sysbatch && (same || !must_replace(job, group, alloc));
             let done =
                 done && (ran_successfully(alloc) || alloc.client_status == ClientStatus::Failed);
@@ -152,7 +156,8 @@ impl System<'_> {
         let here = input.nodes.place(&alloc.node_id);
         let Some(node) = input.lookup.node(&alloc.node_id) else { return Standing::Over };
         if here.is_none() {
-            // Not eligible is no reason to stop, nor to update; another pool or data centre is.
+            // An ineligible node keeps its allocation unchanged. A node in another pool or
+            // datacenter does not.
             let belongs = super::input::may_host(&node, job);
             return if belongs { Standing::Current } else { Standing::Misplaced };
         }
@@ -177,8 +182,9 @@ impl System<'_> {
         }
     }
 
-    /// Replaces what is outdated, as many at once as `max_parallel` says. Those that have not run for `min_healthy_time` yet count as
-    /// being changed, and a new version that fails on one node is not brought to the next.
+    /// Replaces outdated allocations, at most `max_parallel` at a time. New allocations count
+    /// against that limit until they have run for `min_healthy_time`. A failure of the new version
+    /// halts the rollout.
     fn replace(&mut self, job: &Arc<Job>, group: &TaskGroup, outdated: Set, all: &Set) {
         let parallel = group.update.as_ref().map_or(0, |update| update.max_parallel);
         let mut budget = match usize::try_from(parallel) {
@@ -208,7 +214,8 @@ impl System<'_> {
                     self.count(&group.name, |d| d.destructive_update += 1);
                     reason::UPDATING
                 }
-                // The new version has nothing to do there, and neither has the old one.
+                // The node is infeasible for the new version, so stop the old one without a
+                // replacement.
                 Fit::Unfit => {
                     self.count(&group.name, |d| d.stop += 1);
                     reason::NOT_NEEDED
@@ -227,11 +234,11 @@ impl System<'_> {
         }
     }
 
-    /// Has the job looked at again when what changes now has had its time.
+    /// Schedules an evaluation that continues the rolling update after `wait`.
     fn go_on_after(&mut self, wait: Nanos) {
         let (input, now) = (self.draft.input, self.draft.now);
         let at = now.plus(wait);
-        // One for all groups, and for all that the job is looked at meanwhile.
+        // One follow-up serves all groups, and any evaluations of the job in the meantime.
         if let Some(first) = self.draft.outcome.follow_ups.first_mut() {
             first.wait_until = first.wait_until.min(at);
             return;
@@ -244,7 +251,7 @@ impl System<'_> {
         self.draft.outcome.follow_ups.push(Evaluation { wait_until: at, ..next });
     }
 
-    /// Places the group on every node that has none of it.
+    /// Places the group on every node that does not have it yet.
     fn fill(&mut self, job: &Arc<Job>, group: &TaskGroup, settled: &BTreeSet<NodeId>, all: &Set) {
         let input = self.draft.input;
         let count = u32::try_from(input.nodes.len()).unwrap_or(u32::MAX);
@@ -254,7 +261,7 @@ impl System<'_> {
             if settled.contains(&id) {
                 continue;
             }
-            // One that ended, or that somebody wants to go.
+            // Link to the previous allocation if it is terminal or marked for migration.
             let is_over = |alloc: &&Arc<Allocation>| {
                 alloc.is_client_terminal() || alloc.desired_transition.should_migrate()
             };
@@ -284,7 +291,8 @@ impl System<'_> {
                 Fit::Placed
             }
             Err(metrics) => {
-                // A node that may not run the group is none of its nodes; one without room is a failure.
+                // An infeasible node is skipped. Exhausted capacity, or a missing device or
+                // feature, is a placement failure.
                 if metrics.nodes_exhausted > 0 || feasible::is_demanding(group) {
                     self.exhausted(&group.name, *metrics);
                     return Fit::Full;
@@ -342,7 +350,7 @@ fn must_replace(job: &Job, group: &TaskGroup, alloc: &Allocation) -> bool {
     alloc.job.as_ref().is_some_and(|old| inplace::must_replace(old, job, &group.name))
 }
 
-/// The last allocation on each node.
+/// Returns the most recent allocation on each node.
 fn newest(all: &Set) -> BTreeMap<&NodeId, &Arc<Allocation>> {
     let mut newest: BTreeMap<&NodeId, &Arc<Allocation>> = BTreeMap::new();
     for alloc in all {
@@ -354,36 +362,36 @@ fn newest(all: &Set) -> BTreeMap<&NodeId, &Arc<Allocation>> {
     newest
 }
 
-/// Whether an allocation has not shown yet that it runs well.
+/// Whether an allocation is pending or has run for less than `min_healthy_time`.
 fn is_young(alloc: &Allocation, healthy: Nanos, now: Timestamp) -> bool {
     let started = alloc.task_states.values().map(|state| state.started_at).max();
     let is_new = started.is_some_and(|at| !at.is_never() && now.since(at) < healthy);
     !alloc.is_terminal() && (alloc.client_status == ClientStatus::Pending || is_new)
 }
 
-/// What a node says to an allocation of the group.
+/// Result of placing the group on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fit {
     Placed,
-    /// It has no room now.
+    /// The node lacks capacity.
     Full,
-    /// It may not run the group.
+    /// The node does not satisfy the group's requirements.
     Unfit,
 }
 
 enum Standing {
-    /// Ended, and that is how it should be.
+    /// Terminal, and must not run again.
     Done,
-    /// Ended, and another should take its place.
+    /// Terminal, and needs a replacement.
     Over,
-    /// On a node the job may not be on.
+    /// On a node outside the job's pool or datacenters.
     Misplaced,
-    /// As it should be, on a node nothing may be placed on.
+    /// Left unchanged, because its node accepts no placements.
     Current,
-    /// As it should be, unless there is another.
+    /// Up to date. Stopped only if the node already has another one.
     Duplicate,
-    /// Changes where it is.
+    /// Can be updated in place.
     InPlace(Box<Allocation>),
-    /// Must be replaced.
+    /// Needs a destructive update.
     Outdated,
 }

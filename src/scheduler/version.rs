@@ -1,27 +1,30 @@
-//! ◆ Versions and conditions on them, as the operators `version` and `semver` read them.
+//! Versions and version constraints, for the `version` and `semver` operators.
 //!
-//! Nomad: `version` follows go-version (a condition without a pre-release never matches one; `~>` exists), `semver`
-//! follows Semantic Versioning's order alone and knows no `~>`.
+//! As in Nomad, `version` follows go-version: it supports `~>`, and a constraint without a
+//! pre-release never matches a pre-release. `semver` uses Semantic Versioning order only and has no
+//! `~>`.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// How strictly versions are read and compared.
+/// Rules for parsing and comparing versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flavour {
-    /// The operator `version`.
+    /// The `version` operator.
     Version,
-    /// The operator `semver`.
+    /// The `semver` operator.
     Semver,
 }
 
-/// A version: numbers, a pre-release and metadata.
+/// A version: numeric segments, pre-release and build metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
     segments: Vec<i64>,
-    /// How many segments were written.
+    /// Number of segments in the input, before padding.
     written: usize,
     prerelease: String,
     metadata: String,
@@ -42,12 +45,12 @@ static SEMVER_CONDITION: LazyLock<Regex> =
     LazyLock::new(|| pattern(&format!(r"^\s*(=|!=|>=|<=|>|<|)\s*({LOOSE})\s*$")));
 
 impl Version {
-    /// Reads a version as the operator `version` and the left side of `semver` do.
+    /// Parses a version leniently, as for `version` and for the left operand of `semver`.
     pub fn parse(text: &str) -> Option<Self> {
         Self::read(&LOOSE_VERSION, text)
     }
 
-    /// Reads a version that stands up to Semantic Versioning but for the number of its parts.
+    /// Parses a version by Semantic Versioning rules, but with any number of segments.
     pub fn parse_strict(text: &str) -> Option<Self> {
         Self::read(&STRICT_VERSION, text)
     }
@@ -68,22 +71,22 @@ impl Version {
         })
     }
 
-    /// Its numbers, at least three.
+    /// Returns the numeric segments, padded to at least three.
     pub fn segments(&self) -> &[i64] {
         &self.segments
     }
 
-    /// Its pre-release, or nothing.
+    /// Returns the pre-release, or an empty string.
     pub fn prerelease(&self) -> &str {
         &self.prerelease
     }
 
-    /// Its metadata, or nothing.
+    /// Returns the build metadata, or an empty string.
     pub fn metadata(&self) -> &str {
         &self.metadata
     }
 
-    /// The order of two versions. Metadata does not count.
+    /// Compares two versions, ignoring build metadata.
     pub fn compare(&self, other: &Self) -> Ordering {
         self.compare_segments(other).then_with(|| match (self.is_release(), other.is_release()) {
             (true, true) => Ordering::Equal,
@@ -129,7 +132,7 @@ fn compare_prereleases(a: &str, b: &str) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
-/// Numbers come before words, and nothing before anything, as Semantic Versioning has it.
+/// Orders pre-release identifiers by Semantic Versioning: missing, then numeric, then alphanumeric.
 fn compare_parts(a: Option<&str>, b: Option<&str>) -> Ordering {
     let (Some(a), Some(b)) = (a, b) else { return a.is_some().cmp(&b.is_some()) };
     match (a.parse::<i64>(), b.parse::<i64>()) {
@@ -151,7 +154,7 @@ enum Operator {
     Pessimistic,
 }
 
-/// Conditions that must all hold: `>= 1.2, < 2`.
+/// A list of constraints that must all hold, for example `>= 1.2, < 2`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conditions {
     flavour: Flavour,
@@ -159,13 +162,13 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Reads conditions separated by commas; none if one of them is none.
+    /// Parses comma-separated constraints. Returns `None` if any is invalid.
     pub fn parse(flavour: Flavour, text: &str) -> Option<Self> {
         let all = text.split(',').map(|one| condition(flavour, one)).collect::<Option<Vec<_>>>()?;
         Some(Self { flavour, all })
     }
 
-    /// Whether all of them hold for `version`.
+    /// Whether `version` satisfies all constraints.
     pub fn hold(&self, version: &Version) -> bool {
         self.all.iter().all(|(operator, wanted)| match self.flavour {
             Flavour::Version => holds(*operator, version, wanted),
@@ -219,12 +222,12 @@ fn holds(operator: Operator, version: &Version, wanted: &Version) -> bool {
     }
 }
 
-/// A condition with a pre-release matches pre-releases of the same numbers only, and one without matches none.
+/// A pre-release version matches only a pre-release constraint with the same numeric segments.
 fn prereleases_agree(version: &Version, wanted: &Version) -> bool {
     version.is_release() || (!wanted.is_release() && version.compare_segments(wanted).is_eq())
 }
 
-/// `~> 1.2.3`: at least that, and equal but for the last number that was written.
+/// Implements `~> 1.2.3`: at least that version, and equal in all given segments but the last.
 fn pessimistic(version: &Version, wanted: &Version) -> bool {
     if !prereleases_agree(version, wanted)
         || (!wanted.is_release() && version.is_release())

@@ -1,4 +1,4 @@
-//! ◇ A server's settings.
+//! Server configuration.
 
 use std::path::PathBuf;
 
@@ -9,32 +9,36 @@ use super::leader::gc::Thresholds;
 use super::leader::heartbeat::Pace;
 use crate::secrets::{KeyEncryptionKey, Keyring};
 
-/// A server's settings.
+/// Settings of a server.
 #[derive(Debug, Clone)]
 pub struct ServerConfig {
-    /// How many evaluations are worked on at once. They wait for the disk most of the time, so more than the cores.
+    /// Number of scheduler workers. May exceed the core count, because workers mostly wait for the
+    /// disk.
     pub workers: usize,
-    /// How often nodes must be heard of.
+    /// Heartbeat timing.
     pub pace: Pace,
-    /// For how long things that are over are kept.
+    /// Retention of terminal objects.
     pub keep: Thresholds,
-    /// Nodes beyond so many are refused: whoever has a client's certificate may say that it is another one, again and again.
+    /// Maximum number of nodes. Bounds the registrations that a holder of a client certificate can
+    /// create.
     pub most_nodes: usize,
-    /// How often the server looks for what is over.
+    /// Garbage collection interval.
     pub collect_every: Nanos,
-    /// What variables are sealed with. By default a new one that ends with this process, and so do the variables.
+    /// The keyring. The default uses an in-memory key, so variables do not survive a restart.
     pub keyring: Keyring,
-    /// For how long a root key is active before another takes over; for ever when zero.
+    /// Root key rotation interval. Zero disables rotation.
     pub rotate_every: Nanos,
-    /// The scheduler's settings in a cluster that this server founds, where they are not the usual ones.
+    /// Initial scheduler configuration of a cluster that this server bootstraps, if not the
+    /// default.
     pub scheduler: Option<SchedulerConfig>,
-    /// Where the server may keep something for a moment.
+    /// Directory for temporary files.
     pub directory: PathBuf,
-    /// The URL by which others know these servers; tokens name it.
+    /// Issuer URL of workload identity tokens.
     pub issuer: Option<String>,
-    /// Whether there is access control. Without, a job's templates may read every variable, as whoever registers it may.
+    /// Whether ACLs are enabled. Without them a job's templates may read every variable, as its
+    /// submitter can.
     pub has_acl: bool,
-    /// The file that allows an operator to make a first token again, if there is one.
+    /// Path of the file that lets an operator repeat the ACL bootstrap.
     pub acl_reset_file: Option<PathBuf>,
 }
 

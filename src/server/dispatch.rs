@@ -1,25 +1,26 @@
-//! ◆ Jobs made from other jobs: launches of periodic ones and dispatches of parameterized ones.
+//! Builds child jobs: launches of periodic jobs and dispatches of parameterized jobs.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use stead_model::{Job, JobStatus, Timestamp};
 
-/// More than this belongs into an artifact or a volume.
+/// Maximum payload size in bytes. Larger inputs belong in an artifact or a volume.
 const MAX_PAYLOAD: usize = 16 * 1024;
 
-/// What a parameterized job is dispatched with.
+/// Parameters of a dispatch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dispatch {
-    /// For a file of its tasks.
+    /// Payload that is written to a file in the tasks.
     pub payload: Vec<u8>,
-    /// Its metadata.
+    /// Metadata merged into the child job.
     pub meta: BTreeMap<String, String>,
-    /// Makes a second dispatch with the same token the first one; empty for none.
+    /// A repeated dispatch with the same token returns the existing child. Empty to disable.
     pub idempotency_token: String,
-    /// Becomes a part of the ID; empty for none.
+    /// Optional prefix within the child's ID.
     pub id_prefix: String,
-    /// Instead of the job's; 0 for that.
+    /// Priority of the child, or 0 to inherit the parent's.
     pub priority: i64,
 }
 
@@ -38,13 +39,13 @@ fn child(parent: &Job, id: String, now: Timestamp) -> Job {
     }
 }
 
-/// The job that a launch of `parent` at `at` makes.
+/// Builds the child job for a periodic launch of `parent` at `at`.
 pub(crate) fn launched(parent: &Job, at: Timestamp, now: Timestamp) -> Job {
     let id = format!("{}/periodic-{}", parent.id, at.0.div_euclid(1_000_000_000));
     Job { periodic: None, ..child(parent, id, now) }
 }
 
-/// The job that a dispatch of `parent` makes, or what the dispatch lacks. `unique` ends its ID.
+/// Validates a dispatch and builds the child job. `unique` is the suffix of its ID.
 pub(crate) fn dispatched(
     parent: &Job,
     with: &Dispatch,
@@ -68,7 +69,7 @@ pub(crate) fn dispatched(
     Ok(job)
 }
 
-/// Nomad: the words that clients show.
+/// Validates a dispatch. The messages are Nomad's.
 fn check(parent: &Job, with: &Dispatch) -> Result<(), String> {
     let Some(form) = parent.parameterized_job.as_ref().filter(|_| parent.is_parameterized()) else {
         return Err(format!("Specified job \"{}\" is not a parameterized job", parent.id));

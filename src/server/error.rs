@@ -1,4 +1,4 @@
-//! ◇ Why something was not done.
+//! The server's error type.
 
 use stead_raft::{MembershipError, ProposeError};
 use stead_state::Refusal;
@@ -6,40 +6,40 @@ use stead_sys::error::Kind;
 
 use crate::secrets::KeyringError;
 
-/// Why something was not done. The texts are Nomad's where clients match them.
+/// A failed server operation. The messages are Nomad's where clients match them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServerError {
-    /// What was named does not exist.
+    /// The object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// It is in another state than was assumed.
+    /// The object is not in the expected state.
     #[error("{0}")]
     Conflict(String),
-    /// Another holds the lock on it.
+    /// Another holder has locked the object.
     #[error("{0}")]
     Locked(String),
-    /// It cannot be.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// Who asked may not.
+    /// The caller is not authorized.
     #[error("{0}")]
     Denied(String),
-    /// It could not be sealed or opened.
+    /// Encryption, decryption or signing failed.
     #[error(transparent)]
     Keyring(KeyringError),
-    /// The servers could not agree on it.
+    /// The command was not committed.
     #[error(transparent)]
     Propose(ProposeError),
-    /// They could not agree on who they are.
+    /// The membership change failed.
     #[error(transparent)]
     Members(MembershipError),
-    /// This server does not lead, and only the leader can.
+    /// The operation requires the leader, and this server is not the leader.
     #[error("No cluster leader")]
     NoLeader,
 }
 
 impl ServerError {
-    /// What it means to who asked.
+    /// Returns the error class, which determines the HTTP status.
     pub fn kind(&self) -> Kind {
         match self {
             Self::NotFound(_) => Kind::NotFound,
@@ -53,7 +53,7 @@ impl ServerError {
         }
     }
 
-    /// Whether the same may be agreed on a moment later, though nobody does anything differently.
+    /// Whether retrying the same proposal may succeed.
     pub(crate) fn may_pass(&self) -> bool {
         matches!(self, Self::Propose(error) if matches!(error.kind(), Kind::Unavailable | Kind::Busy))
     }

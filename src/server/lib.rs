@@ -1,33 +1,34 @@
-//! ◇ Turns what people and nodes ask for into commands, and, on the leader, keeps jobs as they should be.
+//! The server: turns requests from users and nodes into Raft commands and, on the leader,
+//! reconciles jobs.
 //!
 //! ```text
-//! http, client ──▶ intend/ ──▶ propose ──▶ raft ──▶ state
-//!                                │ touched ◆: what the command may have set in motion
-//!                                ▼ (leader only)
-//!      ┌──────────┬──────────────┬────────────┬──────────┬─────┐
-//!    evals      heartbeats   deployments    drains   periodic   gc        each: drive.rs and a ◆ core
+//! http, client ──▶ endpoint/ ──▶ propose ──▶ raft ──▶ state
+//!                                  │ triggers: the loops that the command affects
+//!                                  ▼ (leader only)
+//!      ┌──────────┬────────────────┬────────────┬──────────┬───────┬───────────┐
+//!    evals    heartbeat   deployment_watcher  drainer   periodic   gc    key_rotation
 //!      │ deliver
 //!    workers: snapshot ──▶ scheduler ──▶ Plan ──▶ propose
 //! ```
 //!
-//! - [`eval_broker`], [`blocked`], [`heartbeats`], [`deployments`], [`drainer`], [`periodic`], [`gc`] (◆): what should
-//!   happen.
-//! - `evals.rs`, `worker.rs`, `rollouts.rs`, `drains.rs`, `nodes.rs`, `launches.rs`, `collect.rs`: make it happen.
-//! - `rotations.rs`: makes the first root key, and seals variables again when theirs is to be retired.
-//! - `management.rs`: the token of root, and its file.
-//! - `restore.rs`: a snapshot takes the place of the state; the loops rest meanwhile.
-//! - `leader.rs`: starts the loops when this server leads and stops them when it does not.
-//! - `intend/`: one file per noun of what can be asked for.
+//! - `endpoint/`: the write operations, one file per resource.
+//! - `leader/`: the loops that run only on the leader. Each has a pure core that decides and a
+//!   `runner.rs` that acts.
+//! - `secrets/`: the keyring for variables and workload identities.
+//! - `management_token.rs`: the derived management token and its file.
+//! - `restore.rs`: replaces the state with a snapshot while the loops are paused.
 //!
-//! Every change of the state that this cluster sees goes through [`Server::propose`] of the leader, so a loop need not
-//! look for changes: it is told what a command touched. That is a hint; each loop then looks at the newest snapshot.
-//! Idle means asleep.
+//! Every state change goes through [`Server::propose`] on the leader, which notifies the affected
+//! loops, so idle loops never poll. A notification is only a hint: the loop then reads the latest
+//! snapshot.
 //!
-//! A job that nobody knew is scheduled before it is proposed, and its plan goes with it: one entry of the log, one sync.
+//! A new job is scheduled before it is proposed, and its plan is committed with it in one log entry
+//! and one fsync.
 //!
-//! Plans are checked again when they are applied, so workers need no lock between them: many schedule at once from
-//! snapshots, their commands share one fsync, and who is refused looks again. `http` and the agent call this room; it
-//! knows neither drivers nor networks.
+//! Plans are validated again when they are applied, so workers need no lock. They schedule
+//! concurrently from snapshots, share fsyncs, and retry after a rejection.
+//!
+//! The HTTP layer and the agent call this crate. It has no knowledge of drivers or networks.
 
 mod config;
 pub mod dispatch;
@@ -75,7 +76,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::secrets::Keyring;
 
-/// A server. Clones are the same one.
+/// Handle to a server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub struct Server {
     inner: Arc<Inner>,
@@ -86,17 +87,18 @@ struct Inner {
     raft: RaftHandle,
     config: ServerConfig,
     tasks: Tasks,
-    /// Whether access control is on.
+    /// Whether ACLs are enforced.
     has_acl: AtomicBool,
-    /// The mailboxes of the leader's loops while this server leads.
+    /// Mailboxes of the leader's loops. Set only on the leader.
     loops: Mutex<Option<Arc<Loops>>>,
     node_sets: NodeSets,
-    /// To make the loops rest.
+    /// Requests to pause the loops.
     pauses: mpsc::Sender<Pause>,
 }
 
 impl Server {
-    /// Starts a server over its log. It stops when `stop` is told or by [`Server::shutdown`].
+    /// Starts a server on top of `raft`. It runs until `stop` is cancelled or [`Server::shutdown`]
+    /// is called.
     pub fn start(raft: RaftHandle, config: ServerConfig, stop: &Stop) -> Self {
         let (pauses, to_pause) = mpsc::channel(1);
         let inner = Inner {
@@ -114,37 +116,38 @@ impl Server {
         server
     }
 
-    /// The log and its members.
+    /// Returns the Raft handle.
     pub fn raft(&self) -> &RaftHandle {
         &self.inner.raft
     }
 
-    /// The newest snapshot here.
+    /// Returns the latest local state snapshot.
     pub fn state(&self) -> Arc<State> {
         self.inner.raft.state()
     }
 
-    /// The newest snapshot and those who wait for it to change.
+    /// Returns the watch on the state, for blocking queries.
     pub fn watch(&self) -> &Watch {
         self.inner.raft.watch()
     }
 
-    /// Whether this server leads and its loops run.
+    /// Whether this server is the leader and its loops are running.
     pub fn is_leading(&self) -> bool {
         self.loops().is_some()
     }
 
-    /// Whether this server leads and the others still follow it.
+    /// Whether this server is the leader and still has contact with a quorum.
     pub fn is_followed(&self) -> bool {
         self.is_leading() && self.inner.raft.is_led()
     }
 
-    /// Waits until this server leads and its loops run; false when that takes longer than `limit`.
+    /// Waits until this server is the leader and its loops are running. Returns `false` after
+    /// `limit`.
     pub async fn wait_until_leading(&self, limit: Duration) -> bool {
         let mut leadership = self.inner.raft.leadership();
         let leading = async {
             while !self.is_leading() {
-                // The loops start right after the change that is seen here.
+                // The loops start immediately after this leadership change.
                 if leadership.wait_for(Leadership::is_leader).await.is_err() {
                     return;
                 }
@@ -154,12 +157,12 @@ impl Server {
         tokio::time::timeout(limit, leading).await.is_ok() && self.is_leading()
     }
 
-    /// How many evaluations are worked on at once.
+    /// Returns the number of scheduler workers.
     pub fn workers(&self) -> usize {
         self.inner.config.workers
     }
 
-    /// How many evaluations are where; nothing when this server does not lead.
+    /// Returns the evaluation queue lengths, or `None` if this server is not the leader.
     pub async fn queues(&self) -> Option<Queues> {
         let loops = self.loops()?;
         let (answer, counted) = oneshot::channel();
@@ -167,9 +170,10 @@ impl Server {
         counted.await.ok()
     }
 
-    /// Whether who asks for something has to show that it may. One server without access control would open the nodes of all, so it is
-    /// on everywhere as soon as one has it.
-    /// And it stays on: that the others are gone opens nothing.
+    /// Whether ACLs are enforced.
+    ///
+    /// One server without ACLs would expose every node, so they are enforced everywhere once any
+    /// server enables them. They stay enforced even if that server is removed.
     pub fn has_acl(&self) -> bool {
         let known = &self.inner.has_acl;
         if !known.load(Ordering::Relaxed) && self.raft().has_other(|member| member.has_acl) {
@@ -178,17 +182,17 @@ impl Server {
         known.load(Ordering::Relaxed)
     }
 
-    /// What variables are sealed with.
+    /// Returns the keyring.
     pub fn keyring(&self) -> &Keyring {
         &self.inner.config.keyring
     }
 
-    /// Where it may keep something for a moment.
+    /// Returns the directory for temporary files.
     pub fn directory(&self) -> &Path {
         &self.inner.config.directory
     }
 
-    /// The scheduler's settings.
+    /// Returns the scheduler configuration.
     pub fn scheduler_config(&self) -> Config {
         scheduler_config(&self.state())
     }
@@ -201,13 +205,14 @@ impl Server {
         *self.inner.loops.lock().unwrap_or_else(PoisonError::into_inner) = loops;
     }
 
-    /// Stops the loops; the log goes on until its owner stops it. Returns whether all ended in time.
+    /// Stops the loops and returns whether all of them exited within `grace`. Raft keeps running
+    /// until its owner stops it.
     pub async fn shutdown(&self, grace: Duration) -> bool {
         self.inner.tasks.shutdown(grace).await
     }
 }
 
-/// The key of the one row of the scheduler's settings.
+/// Key of the single scheduler configuration row.
 const SCHEDULER_CONFIG: &str = "default";
 
 fn scheduler_config(state: &State) -> Config {

@@ -1,5 +1,8 @@
-//! ◇ The token of whoever is root on a server. It follows from the servers' key and from a salt in the state, so every server knows it
-//! and no row holds it. Each keeps it in a file, for programs that cannot use the agent's socket.
+//! The management token for root on a server.
+//!
+//! It is derived from the key-encryption key and a salt in the state, so every server knows it and
+//! no row contains it. Each server also writes it to a file, for programs that cannot use the
+//! agent's admin socket.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,23 +17,23 @@ use stead_sys::tasks::{Stop, blocking};
 
 use super::{Server, ServerError};
 
-/// The row with its salt; there is none until the token is first replaced.
+/// Key of the salt row, which exists only after the first rotation.
 const ROW: &str = "management_token";
 
 impl Server {
-    /// The secret that opens everything, on every server of the cluster.
+    /// Returns the management token, which is valid on every server of the cluster.
     pub fn management_token(&self) -> Secret {
         let state = self.state();
         let salt = state.row(RowTable::Salts, ROW).and_then(|row| row.value["Salt"].as_str());
         self.keyring().management_token(salt.unwrap_or_default())
     }
 
-    /// Replaces it on all servers: the one before opens nothing any more.
+    /// Replaces the management token on all servers and invalidates the previous one.
     pub async fn rotate_management_token(&self) -> Result<Index, ServerError> {
         self.put_row(RowTable::Salts, ROW, json!({ "Salt": ids::uuid() }), None).await
     }
 
-    /// Writes it into `file`, which only the agent's owner may read, now and whenever it changes.
+    /// Writes the management token to `file` with mode 0600, now and whenever it changes.
     pub fn keep_management_token(&self, file: PathBuf) -> io::Result<()> {
         write(&file, &self.management_token())?;
         let tasks = &self.inner.tasks;
@@ -45,12 +48,12 @@ async fn follow(server: Server, file: PathBuf, stop: Stop) {
     loop {
         let (path, token) = (file.clone(), server.management_token());
         if let Err(error) = blocking(move || write(&path, &token)).await {
-            tracing::warn!(file = %file.display(), %error, "the management token has changed and cannot be written; the next start tries again");
+            tracing::warn!(file = %file.display(), %error, "failed to write the new management token; it will be written at the next start");
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropping either loses nothing: each remembers a change until it is asked.
+            // Both are cancel-safe: each retains a change until it is polled.
             () = salts.changed() => {}
             Ok(()) = key.changed() => {}
         }

@@ -1,4 +1,4 @@
-//! ◇ The one way into the log, and who is told of it.
+//! The single path for proposing commands, which also notifies the leader's loops.
 
 use std::sync::atomic::Ordering;
 
@@ -10,17 +10,17 @@ use super::leader::triggers::{Touched, expect};
 use super::leader::{Loops, deployment_watcher, evals, heartbeat};
 use super::{Server, scheduler_config};
 
-/// What became of an intention.
+/// The result of an applied operation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Proposed {
-    /// The state's index with it.
+    /// The state's index after the operation.
     pub index: Index,
-    /// What the state machine said.
+    /// The state machine's reply.
     pub reply: Reply,
 }
 
 impl Proposed {
-    /// The job's index, version and the evaluation, if the reply is about a job.
+    /// Returns the job modify index, version and evaluation ID of a job reply.
     pub(crate) fn job(&self) -> (Index, u64, Option<EvalId>) {
         match &self.reply {
             Reply::Job { job_modify_index, version, eval_id } => {
@@ -32,7 +32,8 @@ impl Proposed {
 }
 
 impl Server {
-    /// Proposes `intent`, waits until it is applied, and tells the loops what it touched. A refusal is an error.
+    /// Proposes an operation, waits until it is applied and notifies the affected loops. A
+    /// rejection by the state machine is returned as an error.
     pub async fn propose(&self, intent: Intent) -> Result<Proposed, ServerError> {
         let server = self.clone();
         let proposal = async move {
@@ -48,12 +49,13 @@ impl Server {
             }
             Ok(Proposed { index, reply })
         };
-        // Who asked may go away, or wait no longer, before it is agreed on: the loops hear of it all the same.
+        // Run in a separate task, so that the loops are notified even if the caller is cancelled or
+        // times out.
         let proposal = self.inner.tasks.persist("proposal", proposal);
         self.inner.raft.in_time(proposal).await.map_err(ServerError::Propose)?
     }
 
-    /// Tells the loops. Waits where a mailbox is full: a hint is never lost.
+    /// Notifies the loops. Waits on a full mailbox, so that no notification is lost.
     async fn tell(&self, loops: &Loops, touched: Touched, state: &State) {
         let mut events: Vec<evals::runner::Event> = Vec::new();
         if let Some(key) = touched.purged {
@@ -71,7 +73,7 @@ impl Server {
             let paused = scheduler_config(state).pause_eval_broker;
             events.push(evals::runner::Event::Settings { paused });
         }
-        // A loop that has ended needs no hints: its successor looks at everything.
+        // A loop that has exited needs no notification: its successor reads the whole state.
         for event in events {
             let _ended = loops.evals.send(event).await.is_err();
         }
@@ -92,7 +94,7 @@ impl Server {
             flags.draining.store(true, Ordering::Release);
         }
         if touched.drains && flags.draining.load(Ordering::Acquire) {
-            // One that is waiting is as good as another.
+            // A pending wake-up is sufficient.
             let _full = loops.drains.try_send(()).is_err();
         }
         if touched.root_keys {

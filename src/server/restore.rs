@@ -1,8 +1,8 @@
-//! ◇ A snapshot takes the place of the state, on all servers.
+//! Restores a snapshot on all servers.
 //!
 //! ```text
-//! look through: every row can be read, every key opened ──▶ the leader's loops end ──▶ parts, one entry of the log each
-//!          └ nothing was touched yet                              they begin again ◀── the last one: it takes effect
+//! validate rows, decrypt keys ──▶ pause the leader's loops ──▶ propose chunks, one log entry each
+//!   (state still unchanged)            resume the loops ◀── the last entry swaps the state in
 //! ```
 
 use std::time::Duration;
@@ -16,18 +16,20 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Server, ServerError};
 use crate::secrets;
 
-/// How long the loops may take to begin again.
+/// Timeout for the loops to resume after a restore.
 const BEGIN_AGAIN: Duration = Duration::from_secs(10);
 
-/// A snapshot that can be restored.
+/// A snapshot that has been validated.
 #[derive(Debug)]
 pub struct Restorable {
     index: Index,
-    /// Its root keys, sealed so that this cluster can open them, and its tokens and nodes with their secrets. Sorted by [`place`].
+    /// The root keys, re-encrypted for this cluster, and the tokens and nodes with decrypted
+    /// secrets. Sorted by [`row_key`].
     opened: Vec<StoredRow>,
 }
 
-/// The leader's loops rest from when `begun` is told until the other end of `over` is dropped.
+/// A pause of the leader's loops. It starts when `begun` is signalled and lasts until the sender of
+/// `over` is dropped.
 #[derive(Debug)]
 pub(crate) struct Pause {
     pub(crate) begun: oneshot::Sender<()>,
@@ -35,7 +37,7 @@ pub(crate) struct Pause {
 }
 
 impl Server {
-    /// The nodes and tokens of `state` as a snapshot has them: with their secrets sealed.
+    /// Returns the node and token rows of `state` with their secrets encrypted, for a snapshot.
     pub fn hidden_rows(&self, state: &State) -> Result<Vec<StoredRow>, ServerError> {
         let keyring = self.keyring();
         let nodes = state
@@ -47,8 +49,8 @@ impl Server {
         nodes.chain(tokens).collect()
     }
 
-    /// Looks through a snapshot and opens its keys, with what was `told` when they are not this cluster's own. Changes
-    /// nothing, and may take a while.
+    /// Validates a snapshot and decrypts its keys, using `secret` if they belong to another
+    /// cluster. Changes nothing. Blocks, possibly for a long time.
     pub fn look_through(
         &self,
         manifest: &Manifest,
@@ -86,13 +88,13 @@ impl Server {
         Ok(Restorable { index: manifest.index + unseen, opened })
     }
 
-    /// Puts a snapshot in the place of the state. Its rows are taken as they come.
+    /// Replaces the state with a snapshot, streaming its rows from `rows`.
     pub async fn restore(
         &self,
         snapshot: Restorable,
         mut rows: mpsc::Receiver<Result<Vec<StoredRow>, ServerError>>,
     ) -> Result<Index, ServerError> {
-        // What the loops know is of the state that goes.
+        // Pause the loops, because their memory describes the old state.
         let (begun, has_begun) = oneshot::channel();
         let (rest, over) = oneshot::channel::<()>();
         let asked = self.inner.pauses.send(Pause { begun, over }).await;
@@ -101,7 +103,7 @@ impl Server {
         let id = stead_sys::ids::uuid();
         let restored = self.replace(&id, &snapshot, &mut rows).await;
         if restored.is_err() {
-            // Whoever leads next does it otherwise.
+            // If this fails, the next leader discards the partial restore.
             let _left = self.propose(Intent::Restore(Restoration::Forget)).await.is_err();
         }
         drop(rest);
@@ -134,15 +136,17 @@ impl Server {
     }
 }
 
-/// More changes than a cluster can have made between these times. Servers that lost everything get an old state back, and their nodes
-/// remember what they were told until the end: what they are told now has to be newer.
+/// Returns an upper bound on the number of changes between two times.
+///
+/// Servers that lost all data restore an old state, but their nodes remember later indexes. New
+/// indexes must exceed those.
 fn written_since(created: Timestamp, now: Timestamp) -> Index {
     const A_SECOND: u64 = 1000;
     let seconds = u64::try_from(now.since(created).0 / 1_000_000_000).unwrap_or_default();
     (seconds + 1).saturating_mul(A_SECOND)
 }
 
-/// The table and the key of a row.
+/// Returns the table and key of a row.
 fn place(row: &StoredRow) -> (&str, &str) {
     (&row.0, &row.1)
 }

@@ -1,4 +1,4 @@
-//! ◇ What a scheduler is given of a snapshot.
+//! Adapts a state snapshot to the scheduler's inputs.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use stead_model::{
 use stead_scheduler::{Config, Input, Lookup, NodeSet};
 use stead_state::{State, Table};
 
-/// One thing of a snapshot at a time.
+/// A state snapshot that implements the scheduler's lookups.
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot(pub(crate) Arc<State>);
 
@@ -48,14 +48,14 @@ impl Lookup for Snapshot {
 }
 
 impl Snapshot {
-    /// Whether there is or was anything of a job.
+    /// Whether the job, or any evaluation or allocation of it, exists.
     pub(crate) fn knows(&self, key: &JobKey) -> bool {
         self.0.job(key).is_some()
             || self.0.evals_by_job(key).next().is_some()
             || self.0.allocs_by_job(key).next().is_some()
     }
 
-    /// Everything a decision about `eval`, and `job` as it should be, may depend on.
+    /// Builds the scheduler's input for `eval` and the desired version of its job.
     pub(crate) fn input<'a>(
         &'a self,
         eval: &'a Evaluation,
@@ -79,18 +79,18 @@ impl Snapshot {
 }
 
 type SetKey = (String, Vec<String>);
-/// With the index of the nodes' table they were made from.
+/// The cached sets, with the index of the nodes table that they were built from.
 type Sets = (Index, HashMap<SetKey, Arc<NodeSet>>);
 
-/// The sets of ready nodes, kept while no node changes.
+/// Cache of ready-node sets, invalidated by any node change.
 #[derive(Debug, Default)]
 pub(crate) struct NodeSets {
-    /// By pool and data centres.
+    /// Keyed by node pool and datacenters.
     sets: Mutex<Sets>,
 }
 
 impl NodeSets {
-    /// Where `job` may run.
+    /// Returns the ready nodes in the job's pool and datacenters.
     pub(crate) fn of(&self, state: &State, job: Option<&Job>) -> Arc<NodeSet> {
         let Some(job) = job else { return Arc::default() };
         let index = state.table_index(Table::Nodes);

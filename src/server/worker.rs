@@ -1,5 +1,5 @@
-//! ◇ A worker: takes an evaluation, looks at a snapshot, lets the scheduler decide, proposes the plan, and looks again
-//! where a part of it was refused.
+//! Scheduler worker: dequeues an evaluation, schedules it against a snapshot, proposes the plan,
+//! and retries after a partial rejection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::leader::evals::eval_broker::{Delivery, WaiterId};
 use super::scheduler_view::Snapshot;
 use super::{Server, now, scheduler_config};
 
-/// Takes evaluations until it is told to stop.
+/// Processes evaluations until `stop` is cancelled.
 pub(crate) async fn run(
     server: Server,
     id: WaiterId,
@@ -35,18 +35,18 @@ pub(crate) async fn run(
         let delivery = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropping it loses nothing: a delivery is taken only when it returns.
+            // Cancel-safe: `recv` removes a delivery only when it returns.
             delivery = deliveries.recv() => delivery,
         };
         let Some(Delivery { eval, token }) = delivery else { return };
         let answer = match process(&server, &eval).await {
             Ok(()) => evals::runner::Event::Ack(eval.id.clone(), token),
             Err(error) if error.may_pass() => {
-                tracing::debug!(eval = %eval.id, job = %eval.job_id, %error, "an evaluation waits");
+                tracing::debug!(eval = %eval.id, job = %eval.job_id, %error, "postponing evaluation");
                 evals::runner::Event::Postpone(eval.id.clone(), token)
             }
             Err(error) => {
-                tracing::warn!(eval = %eval.id, job = %eval.job_id, %error, "an evaluation is tried again");
+                tracing::warn!(eval = %eval.id, job = %eval.job_id, %error, "evaluation failed; retrying");
                 evals::runner::Event::Nack(eval.id.clone(), token)
             }
         };
@@ -56,7 +56,7 @@ pub(crate) async fn run(
     }
 }
 
-/// How often a plan may be refused in a row before the evaluation waits.
+/// Returns the number of consecutive plan rejections after which the evaluation is blocked.
 fn attempts(eval: &Evaluation) -> u32 {
     match eval.kind.as_str() {
         "batch" | "sysbatch" => 2,
@@ -70,7 +70,7 @@ async fn process(server: &Server, eval: &Arc<Evaluation>) -> Result<(), ServerEr
     while left > 0 {
         let state = server.state_at(at_least).await;
         let Some(current) = state.eval(&eval.id).filter(|eval| !eval.is_terminal()).cloned() else {
-            // It was cancelled or collected meanwhile.
+            // The evaluation was cancelled or garbage-collected in the meantime.
             return Ok(());
         };
         let job = state.job(&eval.job_key()).cloned();
@@ -101,7 +101,7 @@ fn decide(
     outcome
 }
 
-/// Notes how long a placement took: the mean of all of this evaluation.
+/// Sets each placement's allocation time to the mean over the evaluation.
 fn stamp(outcome: &mut Outcome, elapsed: Duration) {
     let placed =
         outcome.plan.node_allocation.values_mut().flatten().map(|alloc| &mut alloc.metrics);
@@ -113,7 +113,7 @@ fn stamp(outcome: &mut Outcome, elapsed: Duration) {
     }
 }
 
-/// Proposes what was decided. Returns the result if a part of it was refused.
+/// Proposes the scheduler's outcome. Returns the plan result if part of the plan was rejected.
 async fn submit(
     server: &Server,
     eval: &Evaluation,
@@ -127,14 +127,14 @@ async fn submit(
         return Ok(None);
     }
     if !follow_ups.is_empty() {
-        // What the plan refers to is there before it.
+        // Commit the follow-up evaluations first, because the plan refers to them.
         server.propose(Intent::UpsertEvals(follow_ups)).await?;
     }
     let preemption_evals = preemption_evals(&plan, eval);
     let intent = Intent::ApplyPlan { plan: Box::new(plan), preemption_evals, on_full };
     match server.propose(intent).await?.reply {
         Reply::Plan(result) if !result.is_full() => {
-            tracing::debug!(eval = %eval.id, rejected = ?result.rejected_nodes, "a plan was refused in part");
+            tracing::debug!(eval = %eval.id, rejected = ?result.rejected_nodes, "plan was partially rejected");
             Ok(Some(result))
         }
         Reply::Plan(_)
@@ -145,7 +145,7 @@ async fn submit(
     }
 }
 
-/// Jobs whose allocations have to go are looked at again.
+/// Creates an evaluation for each job that has a preempted allocation.
 fn preemption_evals(plan: &Plan, eval: &Evaluation) -> Vec<Evaluation> {
     let mut jobs: Vec<_> = plan
         .node_preemptions
@@ -168,9 +168,10 @@ fn preemption_evals(plan: &Plan, eval: &Evaluation) -> Vec<Evaluation> {
     jobs.into_iter().map(follow).collect()
 }
 
-/// The evaluations once the plan is carried out: this one, done, and one that waits for room.
+/// Returns the evaluations to write once the plan is applied: this one as complete, and the blocked
+/// one if any.
 fn answered(eval: &Evaluation, outcome: &Outcome) -> Vec<Evaluation> {
-    // One that goes on waiting is written once, as it waits.
+    // An evaluation that stays blocked is written only once, in its blocked state.
     let waits_on = outcome.blocked.as_ref().is_some_and(|blocked| blocked.id == eval.id);
     let done = (!waits_on).then(|| settled(eval, outcome, now()));
     outcome.blocked.iter().cloned().chain(done).collect()
@@ -196,7 +197,8 @@ fn settled(eval: &Evaluation, outcome: &Outcome, now: Timestamp) -> Evaluation {
     }
 }
 
-/// Too many conflicts: fails, and another waits a minute.
+/// Fails the evaluation after too many conflicts, and creates a blocked one that retries after a
+/// minute.
 async fn give_up(server: &Server, eval: &Evaluation) -> Result<(), ServerError> {
     let now = now();
     let blocked = Evaluation {
@@ -221,8 +223,10 @@ async fn give_up(server: &Server, eval: &Evaluation) -> Result<(), ServerError> 
 }
 
 impl Server {
-    /// Decides about a job that is not registered yet, so that one entry of the log holds both. None where more than
-    /// that is to be done, or something of the job is there: then a worker looks at its evaluation.
+    /// Schedules a job before it is registered, so that the job and its plan share one log entry.
+    ///
+    /// Returns `None` if the job already has state, or if the outcome needs follow-ups or
+    /// preemption. A worker then processes the evaluation.
     pub(crate) fn plan_ahead(&self, job: &Arc<Job>, eval: &Evaluation) -> Option<FirstPlan> {
         let snapshot = Snapshot(self.state());
         let is_paused = scheduler_config(&snapshot.0).pause_eval_broker;
@@ -236,14 +240,14 @@ impl Server {
         is_all.then_some(FirstPlan { plan, evals })
     }
 
-    /// A snapshot that has seen `index`.
+    /// Waits for a state snapshot at or after `index`.
     async fn state_at(&self, index: Index) -> Arc<stead_state::State> {
         let state = self.state();
         if state.index() >= index {
             return state;
         }
         let mut follow = self.watch().follow();
-        // Ends only when the log does, and then this snapshot is as good as there is.
+        // This fails only when Raft has shut down, in which case no newer state will come.
         match follow.wait_for(|state| state.index() >= index).await {
             Ok(state) => Arc::clone(&state),
             Err(_) => state,

@@ -1,4 +1,4 @@
-//! ◇ Looks at the machine, and carries out the steps of [`super::plan`].
+//! Inspects the host's installation and executes the steps from [`super::plan`].
 
 use std::fs;
 use std::io::ErrorKind;
@@ -16,17 +16,18 @@ use super::plan::{
 };
 use crate::agent;
 
-/// What is there, for who wants `goal`. An error where nothing can be installed.
+/// Reads the current installation state. Fails if the host does not run systemd, or this binary
+/// belongs to the Debian package.
 pub fn look(goal: &Goal) -> anyhow::Result<Found> {
     ensure!(
         // sd_booted(3)
         Path::new("/run/systemd/system").is_dir(),
-        "systemd does not run this machine, so there is nothing to install stead into. `stead agent` runs it by hand"
+        "setup requires systemd, which is not running on this host\nhint: start the agent directly with `stead agent`"
     );
     let own = own_binary()?;
     if Path::new(&own) == Path::new(PACKAGED) {
         bail!(
-            "{PACKAGED} belongs to a package, which has its own service: `systemctl status stead`"
+            "{PACKAGED} is managed by the Debian package, which installs its own service\nhint: run `systemctl status stead`"
         );
     }
     let installed = fs::read(BINARY).ok();
@@ -59,18 +60,18 @@ fn flaw() -> Option<String> {
     }
 }
 
-/// Does one thing.
+/// Executes one step.
 pub fn carry_out(step: &Step) -> anyhow::Result<()> {
     match step {
         Step::Copy(to) => {
             let own = own_binary()?;
-            let bytes = fs::read(&own).with_context(|| format!("read {own}"))?;
+            let bytes = fs::read(&own).with_context(|| format!("failed to read {own}"))?;
             write(to, &bytes, 0o755)
         }
         Step::Write { path, text, mode } => write(path, text.as_bytes(), *mode),
         Step::Systemctl(arguments) => systemctl(arguments),
         Step::EndTasks => {
-            run(BINARY, &["agent", "-config", CONFIG_DIR, "-end-tasks"]).context("end the tasks")
+            run(BINARY, &["agent", "-config", CONFIG_DIR, "-end-tasks"]).context("failed to stop the tasks")
         }
         Step::Delete(path) => {
             let path = Path::new(path);
@@ -78,16 +79,16 @@ pub fn carry_out(step: &Step) -> anyhow::Result<()> {
             let deleted = if is_tree { remove_tree::remove(path) } else { fs::remove_file(path) };
             let is_empty = || fs::read_dir(path).is_ok_and(|mut left| left.next().is_none());
             match deleted {
-                // A disk of its own is mounted there, and stays.
+                // The directory is a mount point. Emptying it is enough.
                 Err(error) if error.kind() == ErrorKind::ResourceBusy && is_empty() => Ok(()),
-                deleted => deleted.with_context(|| format!("delete {}", path.display())),
+                deleted => deleted.with_context(|| format!("failed to delete {}", path.display())),
             }
         }
     }
 }
 
 fn own_binary() -> anyhow::Result<String> {
-    let own = std::env::current_exe().context("find this program's own file")?;
+    let own = std::env::current_exe().context("failed to locate the running executable")?;
     Ok(own.to_string_lossy().into_owned())
 }
 
@@ -98,9 +99,9 @@ fn write(path: &str, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
             .recursive(true)
             .mode(0o755)
             .create(parent)
-            .with_context(|| format!("make {}", parent.display()))?;
+            .with_context(|| format!("failed to create directory {}", parent.display()))?;
     }
-    write_atomic(path, bytes, mode).with_context(|| format!("write {}", path.display()))
+    write_atomic(path, bytes, mode).with_context(|| format!("failed to write {}", path.display()))
 }
 
 fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
@@ -115,23 +116,23 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     }
     let said = String::from_utf8_lossy(&done.stderr);
     let more = if arguments.iter().any(|word| matches!(*word, "start" | "restart")) {
-        "; `journalctl -u stead -e` shows what the agent said"
+        "\nhint: see the agent's log with `journalctl -u stead -e`"
     } else {
         ""
     };
-    bail!("{line}: {} ({}){more}", said.trim(), done.status)
+    bail!("`{line}` failed: {} ({}){more}", said.trim(), done.status)
 }
 
-/// The address of this machine that a server at `server` sees.
+/// Returns the local address that this host uses to reach `server`.
 pub fn address_towards(server: &str) -> anyhow::Result<IpAddr> {
-    // No packet is sent: the kernel only looks up the route.
+    // Connecting a UDP socket only looks up the route. No packet is sent.
     let any = |server: SocketAddr| {
         let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
         socket.connect(server)?;
         socket.local_addr()
     };
     let found = server.to_socket_addrs().or_else(|_| (server, 4647).to_socket_addrs());
-    let mut found = found.with_context(|| format!("look up {server}"))?;
-    let server = found.next().with_context(|| format!("{server} has no address"))?;
-    Ok(any(server).with_context(|| format!("find the way to {server}"))?.ip())
+    let mut found = found.with_context(|| format!("failed to resolve {server}"))?;
+    let server = found.next().with_context(|| format!("{server} did not resolve to any address"))?;
+    Ok(any(server).with_context(|| format!("failed to find a route to {server}"))?.ip())
 }

@@ -1,8 +1,9 @@
-//! ◇ The machine around an agent: stead as a service of systemd, and what on a machine stands in its way.
+//! Host installation and diagnostics, behind the `setup` and `doctor` commands.
 //!
-//! - [`plan`] ◆ says what is to be done so that the machine is as it should be; a second run finds nothing left to do.
-//!   [`install`] looks at the machine and carries the steps out. What it writes lies as files in `systemd/`.
-//! - [`doctor`] looks at kernel, disk, clock, names, ports, firewall and configuration, and names the cure of what it finds.
+//! - [`plan`] computes the steps that bring the host to the desired state. It is idempotent.
+//! - [`install`] inspects the host and executes the steps. The installed files are in `systemd/`.
+//! - [`doctor`] checks the kernel, disk, clock, DNS, ports, firewall and configuration, and
+//!   suggests fixes.
 
 pub mod doctor;
 pub mod install;

@@ -1,67 +1,68 @@
-//! ◆ What has to be done so that stead is installed, or is not: from what was found on the machine to steps in order.
+//! Computes the ordered steps that install, upgrade or remove stead, from the host's current state.
+//! Pure: no I/O, clock or randomness.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
-/// Where the binary goes that was run by hand.
+/// Path that `setup` installs the binary to.
 pub const BINARY: &str = "/usr/local/bin/stead";
-/// Where Debian's package has it.
+/// Path of the binary in the Debian package.
 pub const PACKAGED: &str = "/usr/bin/stead";
-/// The service of that package.
+/// Path of the Debian package's systemd unit.
 pub const PACKAGED_UNIT: &str = "/usr/lib/systemd/system/stead.service";
-/// The service.
+/// Path of the systemd unit that `setup` installs.
 pub const UNIT: &str = "/etc/systemd/system/stead.service";
-/// The configuration's directory; every `.hcl` and `.json` in it counts.
+/// Configuration directory. The agent loads every `.hcl` and `.json` file in it.
 pub const CONFIG_DIR: &str = "/etc/stead";
-/// The file in it that people begin with.
+/// Main configuration file.
 pub const CONFIG: &str = "/etc/stead/stead.hcl";
-/// What the agent keeps.
+/// The agent's data directory.
 pub const DATA: &str = "/var/lib/stead";
-/// The token with which it joins a cluster. It deletes the file when it has.
+/// File that holds the join token. The agent deletes it after joining.
 pub const TOKEN: &str = "/var/lib/stead/join-token";
 
-/// The service's text.
+/// Content of the systemd unit.
 pub const UNIT_TEXT: &str = include_str!("../../systemd/stead.service");
-/// Files for other parts of systemd, each with its text: what udev does about the links of allocations, and which modules of the
-/// kernel are loaded at boot. Nobody has to be told that they changed.
+/// Paths and contents of the udev rules for allocation links and of the kernel module list.
+/// Changing them needs no reload.
 pub const DROP_INS: [(&str, &str); 2] = [
     ("/etc/udev/rules.d/99-zz-stead.rules", include_str!("../../systemd/99-zz-stead.rules")),
     ("/etc/modules-load.d/stead.conf", include_str!("../../systemd/modules.conf")),
 ];
-/// The configuration to begin with.
+/// Content of the default configuration file.
 pub const CONFIG_TEXT: &str = include_str!("../../systemd/stead.hcl");
 
-/// What the machine is to be.
+/// Desired state of the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
-    /// One that runs stead, as a cluster of its own or one that it joins.
+    /// Installed and running, either standalone or joined to a cluster.
     Installed(Option<Join>),
-    /// One without stead. Its configuration and data stay.
+    /// Uninstalled, with configuration and data kept.
     Removed,
-    /// One on which stead has left nothing.
+    /// Uninstalled, with configuration and data deleted.
     Purged,
 }
 
-/// How it joins a cluster.
+/// Settings for joining an existing cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Join {
-    /// A server of the cluster.
+    /// Address of a server in the cluster.
     pub server: String,
-    /// What `stead operator join-token` made there.
+    /// Token from `stead operator join-token`.
     pub token: String,
-    /// Set for one that becomes a server too: where the others reach it.
+    /// Address at which other servers reach this host. Set only when joining as a server.
     pub own_address: Option<IpAddr>,
-    /// Whether it runs jobs.
+    /// Whether to enable the client role.
     pub is_client: bool,
 }
 
-/// Tokens and keys of registries may stand in the configuration.
+/// Mode of the configuration file, which may contain tokens and registry credentials.
 const MODE: u32 = 0o640;
 
 impl Join {
-    /// What it writes.
+    /// Returns the steps that write the configuration and the token file.
     fn written(&self, config: Cow<'static, str>) -> [Step; 2] {
         let text = Cow::Owned(self.token.clone());
         [
@@ -70,8 +71,8 @@ impl Join {
         ]
     }
 
-    /// Whether a machine that was to join another server before, and whose configuration nobody has changed, is to follow this one.
-    /// A server that has joined stays with its cluster.
+    /// Whether `config` is an unedited join configuration for a different server address, and so
+    /// may be replaced. A server that has already joined never switches clusters.
     fn is_moved(&self, config: &str, has_joined: bool) -> bool {
         let named =
             config.split_once("retry_join = [\"").and_then(|(_, rest)| rest.split_once('"'));
@@ -81,7 +82,7 @@ impl Join {
             && is_other.is_some_and(|before| before.config() == config)
     }
 
-    /// The configuration: the usual one, but for the blocks that say what the agent is.
+    /// Returns the default configuration with the role blocks replaced for joining.
     fn config(&self) -> String {
         let join = format!("\n\n  server_join {{\n    retry_join = [{:?}]\n  }}\n", self.server);
         let (server, client) =
@@ -104,75 +105,79 @@ impl Join {
     }
 }
 
-/// What is on the machine.
+/// Current state of the installation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "the fields are independent facts")]
 pub struct Found {
-    /// Whether the installed binary is the one that runs.
+    /// Whether the installed binary is identical to the running one.
     pub same_binary: bool,
-    /// Whether there is an installed binary.
+    /// Whether a binary is installed.
     pub any_binary: bool,
-    /// The unit's text.
+    /// Content of the installed systemd unit.
     pub unit: Option<String>,
-    /// The texts of those [`DROP_INS`] that are there, by path.
+    /// Contents of the installed [`DROP_INS`], by path.
     pub drop_ins: BTreeMap<&'static str, String>,
-    /// The configuration's text.
+    /// Content of the main configuration file.
     pub config: Option<String>,
-    /// Why an agent of this binary would not start with the configuration.
+    /// The error that would stop this binary's agent from starting with the installed
+    /// configuration.
     pub flaw: Option<String>,
-    /// Whether Debian's package is installed.
+    /// Whether the Debian package is installed.
     pub is_packaged: bool,
-    /// Whether the agent starts with the machine.
+    /// Whether the service starts at boot.
     pub enabled: bool,
-    /// Whether it runs.
+    /// Whether the service is running.
     pub active: bool,
-    /// Whether it has data.
+    /// Whether the data directory exists.
     pub data: bool,
-    /// Whether it has joined a cluster, whatever that was.
+    /// Whether the agent has joined any cluster.
     pub has_joined: bool,
-    /// Whether it has a certificate of the cluster that it is to join.
+    /// Whether the agent has a certificate from the cluster that it should join.
     pub is_member: bool,
 }
 
-/// One thing to do.
+/// One installation or removal action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Copy the running binary there.
+    /// Copy the running binary to this path.
     Copy(&'static str),
     /// Write a file.
     Write {
-        /// Where.
+        /// Destination path.
         path: &'static str,
-        /// What.
+        /// File content.
         text: Cow<'static, str>,
-        /// Its permissions.
+        /// Permission bits.
         mode: u32,
     },
     /// Run `systemctl` with these arguments.
     Systemctl(&'static [&'static str]),
-    /// End every task of this node. Jobs stay in the agent's data, and run again when it does.
+    /// Stop all tasks on this node. Jobs remain in the data directory and run again when the agent
+    /// next starts.
     EndTasks,
-    /// Delete a file, or a directory with all that is in it.
+    /// Delete a file, or a directory recursively.
     Delete(&'static str),
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Copy(to) => write!(f, "copy this program to {to}"),
+            Self::Copy(to) => write!(f, "copy this binary to {to}"),
             Self::Write { path, mode, .. } => write!(f, "write {path} (mode {mode:04o})"),
             Self::Systemctl(arguments) => write!(f, "systemctl {}", arguments.join(" ")),
-            Self::EndTasks => f.write_str("end the tasks that run on this machine"),
+            Self::EndTasks => f.write_str("stop all tasks on this host"),
             Self::Delete(path) => write!(f, "delete {path}"),
         }
     }
 }
 
-/// The steps to what is wanted, none when it is so; or why there is no way.
+/// Returns the steps that reach `goal`, which are empty if it is already met, or the reason why it
+/// cannot be reached.
 pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
-    // Where there are both, the service of `setup` hides the package's: that one may be removed.
+    // If both are installed, the unit from `setup` shadows the package's unit, so removing it is
+    // allowed.
     if found.is_packaged && (matches!(goal, Goal::Installed(_)) || found.unit.is_none()) {
-        return Err("stead is installed as a package: upgrade or remove that with `apt` or `dpkg`"
+        return Err("stead is installed as a package\nhint: upgrade or remove it with `apt` or `dpkg`"
             .to_owned());
     }
     let mut steps = Vec::new();
@@ -187,12 +192,11 @@ pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
         }
         (Some(other), Some(join)) if *other != config => {
             return Err(format!(
-                "{CONFIG} is there already, and says something else. To give this machine's own jobs up and join {}, run \
-                 `stead setup -remove -purge` first",
+                "{CONFIG} already exists with a different configuration\nhint: to discard this host's jobs and join {}, run `stead setup -remove -purge` first",
                 join.server
             ));
         }
-        // The token that was there has run out, perhaps, or the server is that of another cluster now.
+        // The previous token may have expired, or the server may now belong to another cluster.
         (Some(_), Some(join)) if !found.is_member => steps.push(join.written(config)[1].clone()),
         (Some(_), _) => {}
         (None, Some(join)) => steps.extend(join.written(config)),
@@ -201,13 +205,14 @@ pub fn steps(found: &Found, goal: &Goal) -> Result<Vec<Step>, String> {
     install(found, &mut steps);
     match &found.flaw {
         Some(flaw) if !steps.is_empty() => {
-            Err(format!("nothing was changed, since the agent would not start: {flaw}"))
+            Err(format!("nothing was changed, because the agent would fail to start: {flaw}"))
         }
         Some(_) | None => Ok(steps),
     }
 }
 
-/// Adds what is missing to the steps so far. An agent that runs starts again when anything is new; tasks go on.
+/// Appends the missing installation steps. A running agent is restarted if anything changed; its
+/// tasks keep running.
 fn install(found: &Found, steps: &mut Vec<Step>) {
     if !found.same_binary {
         steps.push(Step::Copy(BINARY));
@@ -233,7 +238,7 @@ fn install(found: &Found, steps: &mut Vec<Step>) {
 
 fn remove(found: &Found, purge: bool) -> Vec<Step> {
     let mut steps = Vec::new();
-    // One that fails again and again is not active, and yet comes back.
+    // A crash-looping service is not active, but systemd would still restart it.
     if found.active || found.unit.is_some() {
         steps.push(Step::Systemctl(&["stop", "stead"]));
     }
@@ -313,7 +318,7 @@ mod tests {
             config.contains("enabled = true\n\n  server_join {\n    retry_join = [\"10.0.0.1\"]")
         );
         let joined = Found { config: Some(config), ..installed() };
-        assert_eq!(steps(&joined, &goal).unwrap(), [], "once is enough");
+        assert_eq!(steps(&joined, &goal).unwrap(), [], "joining is idempotent");
         let refused = Found { is_member: false, ..joined.clone() };
         let again: Vec<String> =
             steps(&refused, &goal).unwrap().iter().map(Step::to_string).collect();
@@ -322,13 +327,13 @@ mod tests {
         let moves = steps(&joined, &Goal::Installed(Some(moved))).unwrap();
         let shown: Vec<String> = moves.iter().map(Step::to_string).collect();
         assert_eq!(shown, [&writes[..], &["systemctl restart stead"]].concat());
-        assert!(steps(&installed(), &goal).unwrap_err().contains("says something else"));
+        assert!(steps(&installed(), &goal).unwrap_err().contains("a different configuration"));
         let own_address = Some("10.0.0.2".parse().unwrap());
         let server = Join { own_address, ..join.clone() };
         let wrong = Join { server: "10.0.0.7".to_owned(), ..server.clone() }.config();
         let (config, server) = (Some(wrong), Goal::Installed(Some(server)));
         let failed = Found { config, has_joined: false, is_member: false, ..installed() };
-        assert_eq!(steps(&failed, &server).unwrap().len(), 3, "a wrong address is no fate");
+        assert_eq!(steps(&failed, &server).unwrap().len(), 3, "a wrong address can be corrected");
         assert!(steps(&Found { has_joined: true, ..failed }, &server).is_err());
         let config = Join { own_address, is_client: false, ..join }.config();
         assert!(
@@ -345,7 +350,7 @@ mod tests {
             steps,
             [
                 "write /etc/stead/stead.hcl (mode 0640)",
-                "copy this program to /usr/local/bin/stead",
+                "copy this binary to /usr/local/bin/stead",
                 "write /etc/udev/rules.d/99-zz-stead.rules (mode 0644)",
                 "write /etc/modules-load.d/stead.conf (mode 0644)",
                 "write /etc/systemd/system/stead.service (mode 0644)",

@@ -1,4 +1,4 @@
-//! Policies, roles and tokens, and what whoever shows a secret may do.
+//! ACL tables (policies, roles and tokens) and resolution of a token to its permissions.
 
 use std::sync::Arc;
 
@@ -14,15 +14,15 @@ use super::tables::State;
 
 type Hash = [u8; 32];
 
-/// Who may do what.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct AclTables {
     pub(crate) policies: OrdMap<Arc<str>, Arc<AclPolicy>>,
     pub(crate) roles: OrdMap<Arc<str>, Arc<AclRole>>,
     tokens: OrdMap<Arc<str>, Arc<AclToken>>,
-    /// Accessors by the hash of their secret, so that the time of a search tells nothing of secrets that are near.
+    /// Accessor IDs by the hash of their secret, so that lookup time leaks nothing about similar
+    /// secrets.
     by_secret: OrdMap<Hash, Arc<str>>,
-    /// When the first token of an operator was made; 0 when none was.
+    /// Raft index of the ACL bootstrap, or 0 if it has not happened.
     pub(crate) bootstrap: Index,
 }
 
@@ -61,7 +61,7 @@ impl AclTables {
         self.tokens.get(accessor)
     }
 
-    /// The names of all its rows.
+    /// Returns the keys of all ACL rows.
     pub(crate) fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
         let bootstrap = (self.bootstrap > 0).then_some(RowKey::AclBootstrap);
         let policies = self.policies.keys().cloned().map(RowKey::AclPolicy);
@@ -72,57 +72,57 @@ impl AclTables {
 }
 
 impl State {
-    /// A policy.
+    /// Returns a policy by name.
     pub fn acl_policy(&self, name: &str) -> Option<&Arc<AclPolicy>> {
         self.acl.policies.get(name)
     }
 
-    /// All policies, by name.
+    /// Returns all policies, sorted by name.
     pub fn acl_policies(&self) -> impl Iterator<Item = &Arc<AclPolicy>> {
         self.acl.policies.values()
     }
 
-    /// A role.
+    /// Returns a role by ID.
     pub fn acl_role(&self, id: &str) -> Option<&Arc<AclRole>> {
         self.acl.roles.get(id)
     }
 
-    /// A role by its name.
+    /// Returns a role by name.
     pub fn acl_role_named(&self, name: &str) -> Option<&Arc<AclRole>> {
         self.acl_roles().find(|role| role.name == name)
     }
 
-    /// All roles, by id.
+    /// Returns all roles, sorted by ID.
     pub fn acl_roles(&self) -> impl Iterator<Item = &Arc<AclRole>> {
         self.acl.roles.values()
     }
 
-    /// A token by its accessor.
+    /// Returns a token by accessor ID.
     pub fn acl_token(&self, accessor: &str) -> Option<&Arc<AclToken>> {
         self.acl.token(accessor)
     }
 
-    /// All tokens, by accessor.
+    /// Returns all tokens, sorted by accessor ID.
     pub fn acl_tokens(&self) -> impl Iterator<Item = &Arc<AclToken>> {
         self.acl.tokens.values()
     }
 
-    /// The token with that secret.
+    /// Returns a token by secret ID.
     pub fn acl_token_of(&self, secret: &str) -> Option<&Arc<AclToken>> {
         self.acl.by_secret.get(&hash(secret)).and_then(|accessor| self.acl.token(accessor))
     }
 
-    /// When the first token of an operator was made; 0 when none was.
+    /// Returns the Raft index of the ACL bootstrap, or 0 if it has not happened.
     pub fn acl_bootstrap(&self) -> Index {
         self.acl.bootstrap
     }
 
-    /// The roles of a token that are still there, by the names that they have now.
+    /// Returns the token's roles that still exist, with their current names.
     pub fn roles_of(&self, token: &AclToken) -> Vec<&Arc<AclRole>> {
         token.roles.iter().filter_map(|RoleLink { id, .. }| self.acl_role(id)).collect()
     }
 
-    /// The policies of a token, its roles' too.
+    /// Returns the token's policies, including those of its roles.
     pub fn policies_of(&self, token: &AclToken) -> Vec<Arc<AclPolicy>> {
         let roles = self.roles_of(token);
         let of_roles = roles.iter().flat_map(|role| &role.policies).map(|link| &link.name);
@@ -132,17 +132,17 @@ impl State {
         names.into_iter().filter_map(|name| self.acl_policy(name).cloned()).collect()
     }
 
-    /// What whoever shows `secret` may do; without one, what anybody may.
+    /// Resolves a secret ID to its ACL. Without a secret, returns the anonymous policy's ACL.
     pub fn access(&self, secret: Option<&str>, now: Timestamp) -> Result<Access, Denied> {
         let Some(secret) = secret else {
             let policies = self.acl_policy(ANONYMOUS).cloned().into_iter().collect();
             return Ok(Access::Limited { policies, own: None });
         };
         let token = self.acl_token_of(secret);
-        let token = token.ok_or_else(|| Denied("there is no token with that secret".to_owned()))?;
+        let token = token.ok_or_else(|| Denied("no token has that secret ID".to_owned()))?;
         if token.is_over(now) {
             let ended = token.expiration_time.rfc3339();
-            return Err(Denied(format!("token {} ended at {ended}", token.accessor_id)));
+            return Err(Denied(format!("token {} expired at {ended}", token.accessor_id)));
         }
         Ok(match token.kind {
             TokenType::Management => Access::Everything,
@@ -150,7 +150,7 @@ impl State {
         })
     }
 
-    /// What a task may do, which is named by its job, group and own name.
+    /// Returns the ACL of a task's workload identity. `names` is the job, group and task name.
     pub fn access_of_task(&self, own: Own, names: [&str; 3]) -> Access {
         let is_meant = |policy: &&Arc<AclPolicy>| {
             policy.job_acl.as_ref().is_some_and(|tasks| tasks.has(&own.namespace, names))

@@ -1,6 +1,10 @@
-//! ◆ Every intention that may enter the log. What the wire or a scheduler asked for has been validated
-//! before; what depends on the state (does it exist, is the index as expected, is there room) is decided
-//! when it is applied, the same on every replica.
+//! The commands of the Raft log, and their replies.
+//!
+//! Requests are validated before they are proposed. Checks that depend on the state (existence,
+//! expected index, capacity) run when the command is applied, with the same result on every
+//! replica.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,17 +25,18 @@ use stead_model::{
 
 use super::restore::Restoration;
 
-/// An intention, with the time at which it was proposed.
+/// A log entry: an operation and the time at which it was proposed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// When it was proposed, by the proposer's clock.
+    /// Time of the proposal, by the proposer's clock.
     pub time: Timestamp,
-    /// What.
+    /// The operation to apply.
     pub intent: Intent,
 }
 
 impl Command {
-    /// The form for the log: allocations without their jobs, plans without theirs. Applying it gives the same.
+    /// Removes the embedded jobs from allocations and plans, for storage in the log. Applying the
+    /// result has the same effect.
     #[must_use]
     pub fn detached(mut self) -> Self {
         match &mut self.intent {
@@ -94,259 +99,263 @@ fn detach_plan(plan: &mut Plan) {
     plan.node_preemptions.values_mut().flatten().for_each(detach);
 }
 
-/// What is intended.
+/// A change to the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Intent {
-    /// A new leader's first entry; also a barrier.
+    /// Changes nothing. Used as a new leader's first entry and as a barrier.
     Noop,
-    /// Registers a job, or a new version of it when its specification differs.
+    /// Registers a job. Creates a new version if its specification has changed.
     RegisterJob {
-        /// The job; indexes, version and status are set when it is applied.
+        /// The job. Indexes, version and status are set on apply.
         job: Box<Job>,
-        /// Its source.
+        /// The submitted source of the job.
         submission: Option<Box<JobSubmission>>,
-        /// Refuse unless the job's `job_modify_index` is this (0: unless it does not exist).
+        /// If set, the job's `job_modify_index` must equal this. 0 means that the job must not
+        /// exist.
         enforce_index: Option<Index>,
-        /// The evaluation that follows; its job index is set when it is applied. None for parents.
+        /// The evaluation to create; its job index is set on apply. `None` for periodic and
+        /// parameterized jobs.
         eval: Option<Box<Evaluation>>,
-        /// What a scheduler already answers to it. Has an effect only when the job is new.
+        /// A plan computed ahead of the registration. Ignored unless the job is new.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         first_plan: Option<Box<FirstPlan>>,
     },
-    /// Stops a job, or removes it with all its versions.
+    /// Stops or purges a job.
     DeregisterJob {
-        /// Which.
+        /// The job.
         key: JobKey,
-        /// Whether it is removed.
+        /// Whether to delete the job and its versions.
         purge: bool,
-        /// The evaluation that follows.
+        /// The evaluation to create.
         eval: Option<Box<Evaluation>>,
-        /// Whether its allocations stop without their shutdown delay.
+        /// Whether its allocations skip `shutdown_delay`.
         no_shutdown_delay: bool,
     },
-    /// Marks a version as one that ran well, or not.
+    /// Marks a job version as stable or unstable.
     SetJobStability {
-        /// Which job.
+        /// The job.
         key: JobKey,
-        /// Which version.
+        /// The job version.
         version: u64,
-        /// Whether it ran well.
+        /// The new value of the stable flag.
         stable: bool,
     },
-    /// Names a version, or takes its name away.
+    /// Sets or removes a version tag.
     TagJobVersion {
-        /// Which job.
+        /// The job.
         key: JobKey,
-        /// The name.
+        /// The tag name.
         name: String,
-        /// The version and a description; none to take the name away.
+        /// The version to tag and a description, or `None` to remove the tag.
         tag: Option<(u64, String)>,
     },
     /// Changes a group's count.
     ScaleJob {
-        /// Which job.
+        /// The job.
         key: JobKey,
-        /// Which group.
+        /// The task group name.
         group: String,
-        /// The new count; none records an event only.
+        /// The new count. `None` only records the event.
         count: Option<i64>,
-        /// The event, as the API shows it, without its indexes.
+        /// The scaling event in API format, without indexes.
         event: Value,
-        /// Refuse unless the job's `job_modify_index` is this.
+        /// If set, the job's `job_modify_index` must equal this.
         #[serde(default)]
         enforce_index: Option<Index>,
-        /// The evaluation that follows.
+        /// The evaluation to create.
         eval: Option<Box<Evaluation>>,
     },
-    /// Adds or changes evaluations.
+    /// Creates or updates evaluations.
     UpsertEvals(Vec<Evaluation>),
-    /// Forgets evaluations and allocations.
+    /// Garbage-collects objects.
     Collect {
-        /// Evaluations.
+        /// Evaluations to delete.
         evals: Vec<EvalId>,
-        /// Allocations.
+        /// Allocations to delete.
         allocs: Vec<AllocId>,
-        /// Deployments.
+        /// Deployments to delete.
         deployments: Vec<DeploymentId>,
-        /// Jobs, with all their versions.
+        /// Jobs to delete, with all their versions.
         jobs: Vec<JobKey>,
-        /// Nodes.
+        /// Nodes to delete.
         nodes: Vec<NodeId>,
     },
-    /// Carries out a plan. Capacity is checked again, node by node. New allocations come without their job.
+    /// Applies a plan, re-checking the capacity of each node. New allocations do not embed their
+    /// job.
     ApplyPlan {
         /// The plan.
         plan: Box<Plan>,
-        /// Evaluations that follow, for jobs whose allocations had to go.
+        /// Evaluations to create for jobs whose allocations are preempted.
         preemption_evals: Vec<Evaluation>,
-        /// Evaluations that are so when nothing of the plan was refused: the one it answers, done, and one that
-        /// waits for room. Saves them an entry of their own.
+        /// Evaluations to upsert only if the whole plan is accepted: the plan's own, completed, and
+        /// any blocked one. This saves a separate log entry.
         #[serde(default)]
         on_full: Vec<Evaluation>,
     },
-    /// What a node says of its allocations: id, client status, task states, network, health.
+    /// Records a client's allocation updates: client status, task states, network and health.
     UpdateAllocsFromClient {
-        /// The allocations; only what a node may change is taken.
+        /// The allocations. Only client-owned fields are used.
         allocs: Vec<Allocation>,
-        /// Evaluations that follow.
+        /// Evaluations to create.
         evals: Vec<Evaluation>,
     },
-    /// What is to be done with allocations at the next look.
+    /// Sets desired transitions, which the next evaluation acts on.
     UpdateDesiredTransitions {
-        /// By allocation.
+        /// Transitions by allocation ID.
         transitions: BTreeMap<AllocId, DesiredTransition>,
-        /// Evaluations that follow.
+        /// Evaluations to create.
         evals: Vec<Evaluation>,
     },
-    /// Takes a service out of the catalogue until its allocation offers it anew.
+    /// Removes a service from the catalog until its allocation registers it again.
     DeleteService {
-        /// The allocation that offers it.
+        /// The allocation that registered the service.
         alloc: AllocId,
-        /// The registration's id.
+        /// The registration ID.
         id: String,
     },
-    /// Registers a node, or what changed of it.
+    /// Registers or updates a node.
     RegisterNode(Box<Node>),
     /// Removes nodes.
     DeregisterNodes(Vec<NodeId>),
-    /// A node is heard of, or not.
+    /// Changes a node's status.
     UpdateNodeStatus {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// How it is.
+        /// The new status.
         status: NodeStatus,
-        /// What happened.
+        /// Event to append to the node.
         event: Option<NodeEvent>,
-        /// Evaluations that follow.
+        /// Evaluations to create.
         evals: Vec<Evaluation>,
     },
-    /// Begins or ends the drain of nodes.
+    /// Starts, updates or ends the drain of nodes.
     UpdateNodeDrain {
-        /// By node: the strategy (none ends it), whether it becomes eligible again, and the record of it.
+        /// Drain update per node.
         nodes: BTreeMap<NodeId, NodeDrain>,
-        /// What happened.
+        /// Event to append to each node.
         event: Option<NodeEvent>,
-        /// Evaluations that follow.
+        /// Evaluations to create.
         evals: Vec<Evaluation>,
     },
-    /// Makes a node eligible or not.
+    /// Changes a node's scheduling eligibility.
     UpdateNodeEligibility {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// Whether.
+        /// The new eligibility.
         eligibility: Eligibility,
-        /// What happened.
+        /// Event to append to the node.
         event: Option<NodeEvent>,
-        /// Evaluations that follow.
+        /// Evaluations to create.
         evals: Vec<Evaluation>,
     },
-    /// Changes a deployment's status, and what follows from it.
+    /// Changes a deployment's status, and optionally reverts its job.
     UpdateDeployment {
-        /// The status.
+        /// The new status.
         update: DeploymentStatusUpdate,
-        /// The version to go back to.
+        /// The job version to revert to.
         revert: Option<Box<Job>>,
-        /// The evaluation that follows.
+        /// The evaluation to create.
         eval: Option<Box<Evaluation>>,
     },
     /// Promotes canaries.
     PromoteDeployment {
-        /// Which.
+        /// The deployment.
         id: DeploymentId,
-        /// The groups; none for all.
+        /// The groups to promote, or `None` for all.
         groups: Option<Vec<String>>,
-        /// The evaluation that follows.
+        /// The evaluation to create.
         eval: Option<Box<Evaluation>>,
     },
-    /// Tells a deployment of the health of its allocations.
+    /// Sets the health of a deployment's allocations.
     UpdateDeploymentAllocHealth {
-        /// Which.
+        /// The deployment.
         id: DeploymentId,
-        /// Healthy ones.
+        /// Allocations to mark healthy.
         healthy: Vec<AllocId>,
-        /// The others.
+        /// Allocations to mark unhealthy.
         unhealthy: Vec<AllocId>,
-        /// A status that follows.
+        /// Resulting change of the deployment's status.
         update: Option<DeploymentStatusUpdate>,
-        /// The version to go back to.
+        /// The job version to revert to.
         revert: Option<Box<Job>>,
-        /// The evaluation that follows.
+        /// The evaluation to create.
         eval: Option<Box<Evaluation>>,
     },
-    /// Adds or changes a deployment as a whole (progress deadlines).
+    /// Creates or replaces a deployment. Used to update progress deadlines.
     UpsertDeployment(Box<Deployment>),
-    /// Counts allocations by state again.
+    /// Recomputes all job summaries.
     ReconcileSummaries,
-    /// Writes a row of a table that is plain JSON with `CreateIndex` and `ModifyIndex`: namespaces, node pools, the
-    /// scheduler's configuration, autopilot's, scaling policies.
+    /// Writes a row of a plain JSON table (see [`RowTable`]), setting its `CreateIndex` and
+    /// `ModifyIndex`.
     PutRow {
         /// The table.
         table: RowTable,
-        /// The key.
+        /// The row's key.
         key: String,
-        /// The row.
+        /// The row, a JSON object.
         row: Value,
-        /// Refuse unless the row's `ModifyIndex` is this (0: unless it does not exist).
+        /// If set, the row's `ModifyIndex` must equal this. 0 means that the row must not exist.
         check_index: Option<Index>,
     },
-    /// Removes such a row.
+    /// Deletes a row of a plain JSON table.
     DeleteRow {
         /// The table.
         table: RowTable,
-        /// The key.
+        /// The row's key.
         key: String,
     },
-    /// Sets the cluster's identity once; later ones are ignored.
+    /// Sets the cluster ID. Ignored if it is already set.
     SetClusterId(String),
     /// Adds a root key.
     RotateRootKey {
-        /// The key; its state is set when it is applied.
+        /// The key. Its state is set on apply.
         key: Box<RootKey>,
-        /// How it takes over.
+        /// The kind of rotation.
         rotation: Rotation,
     },
-    /// Makes a prepublished root key the active one. Refused before its time.
+    /// Activates a prepublished root key. Rejected before its publish time.
     ActivateRootKey(KeyId),
-    /// Removes a root key that nothing is sealed with.
+    /// Removes a root key that is no longer in use.
     RemoveRootKey(KeyId),
-    /// Writes a variable. Refused unless it is sealed with the active root key.
+    /// Writes a variable. Rejected unless it is encrypted with the active root key.
     PutVariable {
-        /// Which.
+        /// The variable.
         key: VariableKey,
-        /// What it holds.
+        /// The encrypted items.
         sealed: Sealed,
-        /// Refuse unless the variable's `modify_index` is this (0: unless it does not exist).
+        /// If set, the variable's `modify_index` must equal this. 0 means that it must not exist.
         check_index: Option<Index>,
-        /// The lock that the writer holds; empty for none.
+        /// ID of the lock that the writer holds, or empty.
         lock_id: String,
     },
-    /// Removes a variable; one that is not there is no error. Refused while it is locked.
+    /// Deletes a variable. Succeeds if it does not exist; rejected while it is locked.
     DeleteVariable {
-        /// Which.
+        /// The variable.
         key: VariableKey,
-        /// As for [`Intent::PutVariable`].
+        /// Check-and-set index, as for [`Self::PutVariable`].
         check_index: Option<Index>,
     },
-    /// Does something with the lock of a variable.
+    /// Acquires, renews or releases a variable's lock.
     LockVariable {
-        /// Which.
+        /// The variable.
         key: VariableKey,
-        /// What.
+        /// The lock operation.
         operation: LockOperation,
     },
-    /// Seals variables with the active root key instead of another. For those who read them nothing changes.
+    /// Stores variables re-encrypted with the active root key. Readers see no change.
     SealAgain(Vec<SealedAgain>),
-    /// Changes who may do what.
+    /// Changes ACL policies, roles or tokens.
     Acl(AclChange),
-    /// A step towards a state that comes from a snapshot.
+    /// One step of a snapshot restore.
     Restore(Restoration),
 }
 
 impl Intent {
-    /// Whether it brings something new, for which a disk that is all but full has no room. What ends, removes or tells has.
+    /// Whether the operation adds new data, and is therefore rejected when the disk is nearly full.
+    /// Stops, deletions and status updates are always allowed.
     pub fn adds(&self) -> bool {
         if let Self::PutRow { table, .. } = self {
-            // A new salt ends a token.
+            // A new salt revokes a token, which must remain possible.
             return *table != RowTable::Salts;
         }
         matches!(
@@ -358,79 +367,81 @@ impl Intent {
     }
 }
 
-/// A change of who may do what.
+/// A change to ACL policies, roles or tokens.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum AclChange {
-    /// Makes the first token of an operator. It can be done once, and again by whoever names the index of the last time.
+    /// Creates the initial management token. Repeating it requires the index of the previous
+    /// bootstrap.
     Bootstrap {
         /// The token.
         token: Box<AclToken>,
-        /// The index of the last time; 0 when nobody names it.
+        /// The reset index, or 0 if none was given.
         reset: Index,
     },
-    /// Adds or changes a policy.
+    /// Creates or updates a policy.
     PutPolicy(Box<AclPolicy>),
-    /// Removes a policy; one that is not there is no error.
+    /// Deletes a policy. Succeeds if it does not exist.
     DeletePolicy(String),
-    /// Adds or changes a role. Refused when it names a policy that is not there.
+    /// Creates or updates a role. Rejected if it references an unknown policy.
     PutRole(Box<AclRole>),
-    /// Removes a role.
+    /// Deletes a role.
     DeleteRole(String),
-    /// Adds a token.
+    /// Creates a token.
     AddToken(Box<AclToken>),
-    /// Changes a token. Its secret and its end stay as they are.
+    /// Updates a token. Its secret and expiration time do not change.
     UpdateToken(Box<AclToken>),
-    /// Removes tokens by their accessors: all or, when one is not there, none.
+    /// Deletes tokens by accessor ID. Deletes none if any is unknown.
     DeleteTokens(Vec<String>),
 }
 
-/// What is done with the lock of a variable.
+/// An operation on a variable's lock.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum LockOperation {
-    /// Takes it.
+    /// Acquires the lock.
     Acquire {
-        /// Its id from now on, and its times.
+        /// The new lock: ID, TTL and delay.
         lock: VariableLock,
-        /// What the variable holds from now on.
+        /// The variable's new encrypted items.
         sealed: Sealed,
-        /// Whether it keeps what it holds, if it is there already.
+        /// Whether an existing variable keeps its items instead.
         keeps_items: bool,
     },
-    /// Holds on to it.
+    /// Renews the lock with this ID.
     Renew(String),
-    /// Lets it go.
+    /// Releases the lock with this ID.
     Release(String),
 }
 
-/// A variable that was sealed again.
+/// A variable re-encrypted with the active root key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SealedAgain {
-    /// Which.
+    /// The variable.
     pub key: VariableKey,
-    /// What it was when it was opened. Once it has changed there is nothing to do.
+    /// The variable's modify index when it was decrypted. The entry is skipped if it has changed
+    /// since.
     pub modify_index: Index,
-    /// What it holds.
+    /// The re-encrypted items.
     pub sealed: Sealed,
 }
 
-/// What a scheduler decided about a job before that was registered: most jobs need one entry of the log, not two.
-/// It cannot know the job's indexes; they are set when it is applied.
+/// A plan computed before its job is registered, so that most jobs need one log entry instead of
+/// two. The job's indexes are not known yet and are filled in on apply.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FirstPlan {
-    /// The plan: carried out whole, or not at all.
+    /// The plan, applied completely or not at all.
     pub plan: Plan,
-    /// Evaluations that are so when it was: the job's own, done, and one that waits for room.
+    /// Evaluations to store if the plan is applied: the job's own, completed, and any blocked one.
     pub evals: Vec<Evaluation>,
 }
 
-/// The drain of one node.
+/// A drain update for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDrain {
-    /// How; none ends it.
+    /// The drain strategy. `None` ends the drain.
     pub strategy: Option<DrainStrategy>,
-    /// Whether the node becomes eligible again when it ends.
+    /// Whether the node becomes eligible again when the drain ends.
     pub mark_eligible: bool,
-    /// The record of it.
+    /// Metadata to record as the node's last drain.
     pub metadata: Option<DrainMetadata>,
 }
 
@@ -442,50 +453,53 @@ pub enum RowTable {
     SchedulerConfig,
     AutopilotConfig,
     ScalingPolicies,
-    /// One row per job, `namespace/id`: the last scaling events of each group. Written by `ScaleJob` only.
+    /// The latest scaling events of each group, keyed by `namespace/id` of the job. Written only by
+    /// `ScaleJob`.
     ScalingEvents,
-    /// One row per periodic job, `namespace/id`: when it was last launched. Written by the registration of its children.
+    /// The last launch time of each periodic job, keyed by `namespace/id`. Written when a child job
+    /// is registered.
     PeriodicLaunches,
-    /// One row per secret that follows from the servers' key and was replaced: what it follows from besides.
+    /// Salts for secrets derived from the servers' key. A secret has a row once it has been
+    /// rotated.
     Salts,
 }
 
 impl RowTable {
-    /// How many there are: up to the last.
+    /// Number of variants. `Salts` must be the last one.
     pub(crate) const COUNT: usize = Self::Salts as usize + 1;
 }
 
-/// What became of a command.
+/// Result of applying a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Reply {
-    /// It was applied.
+    /// The command was applied.
     Done,
     /// A job was registered, stopped or scaled.
     Job {
-        /// The job's `job_modify_index` now.
+        /// The job's resulting `job_modify_index`.
         job_modify_index: Index,
-        /// Its version now.
+        /// The job's resulting version.
         version: u64,
-        /// The evaluation that was made, if one was.
+        /// The evaluation that was created, if any.
         eval_id: Option<EvalId>,
     },
-    /// A plan was applied, perhaps not all of it.
+    /// A plan was applied, possibly in part.
     Plan(Arc<PlanResult>),
-    /// A variable or its lock was written; this is how it is now.
+    /// A variable or its lock was written. Contains the resulting metadata.
     Variable(Box<VariableMetadata>),
-    /// It changed nothing, and here is why. Equal on every replica.
+    /// The command was rejected and changed nothing. The error is the same on every replica.
     Refused(Refusal),
 }
 
-/// Why a command changed nothing.
+/// Reason a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// There is no such thing. The text names it, in the words of Nomad's API where clients match them.
+    /// The object does not exist. The message is Nomad's where clients match on it.
     NotFound(String),
-    /// It is in another state than was assumed.
+    /// The object is not in the expected state.
     Conflict(String),
-    /// Another holds the lock on it.
+    /// Another client holds the object's lock.
     Locked(String),
-    /// It cannot be.
+    /// The command is invalid.
     Invalid(String),
 }

@@ -1,9 +1,11 @@
-//! ◇ `state.db`: every row as (table, key, JSON, modify index), so that a start reads rows instead of
-//! replaying the log, and `sqlite3 state.db 'select value from jobs'` shows people what they have.
+//! Persists the state in `state.db`, so that a server starts without replaying the log.
 //!
-//! It may lag behind the state in memory: the log has the rest. What was written last stands in the same
-//! transaction as the rows, so a crash leaves an older state, never a mixed one. Therefore it is not synced
-//! at each commit (`synchronous=NORMAL`).
+//! Each row is stored as (table, key, JSON, modify index). Views make it easy to inspect: `sqlite3
+//! state.db 'select value from jobs'`.
+//!
+//! The file may lag behind the in-memory state; the Raft log has the rest. The applied index is
+//! written in the same transaction as the rows, so a crash leaves an older but consistent state.
+//! Commits therefore need no fsync (`synchronous=NORMAL`).
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -18,66 +20,67 @@ use super::key::{RowKey, Table};
 use super::row::RowError;
 use super::tables::State;
 
-/// The version of the file's layout. A newer one is refused.
+/// Version of the file format. Files with a newer version are rejected.
 const FORMAT: u64 = 1;
 
-/// Why `state.db` could not be used.
+/// Failure to use `state.db`.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The file could not be made.
-    #[error("state file `{}`: create", path.display())]
+    /// The file could not be created.
+    #[error("failed to create state file `{}`", path.display())]
     Create {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
     /// The file could not be opened or read.
-    #[error("state file `{}`: read", path.display())]
+    #[error("failed to read state file `{}`", path.display())]
     Read {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: rusqlite::Error,
     },
     /// The file could not be written.
-    #[error("state file `{}`: write", path.display())]
+    #[error("failed to write state file `{}`", path.display())]
     Write {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: rusqlite::Error,
     },
-    /// What was written is not known to be on the disk.
-    #[error("state file `{}`: flush", path.display())]
+    /// The file could not be synced, so recent writes may not be durable.
+    #[error("failed to sync state file `{}`", path.display())]
     Sync {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// A newer binary wrote it.
+    /// The file was written by a newer version.
     #[error(
-        "state file `{}`: has format {found}, this binary knows up to {FORMAT}; start the newer binary again",
+        "state file `{}` has format {found}, but this binary supports up to {FORMAT}: run the \
+         newer binary",
         path.display()
     )]
     NewerFormat {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u64,
     },
-    /// A row could not be understood.
+    /// A row could not be decoded.
     #[error(transparent)]
     Row(RowError),
 }
 
 impl DiskError {
-    /// What it means to who asked.
+    /// Classifies the error for the caller.
     pub fn kind(&self) -> Kind {
         match self {
             Self::NewerFormat { .. } => Kind::Invalid,
@@ -90,16 +93,16 @@ impl DiskError {
     }
 }
 
-/// What was in the file.
+/// Contents of the file.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The state.
+    /// The restored state.
     pub state: State,
-    /// What was saved beside it.
+    /// Key-value metadata saved with the state.
     pub meta: BTreeMap<String, String>,
 }
 
-/// The open file. One thread owns it.
+/// An open `state.db`, owned by one thread.
 #[derive(Debug)]
 pub struct Disk {
     path: PathBuf,
@@ -107,9 +110,10 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Opens or makes the file and reads all of it.
+    /// Opens or creates the file and loads all of it.
     pub fn open(path: &Path) -> Result<(Self, Loaded), DiskError> {
-        // Rows hold secrets of nodes; SQLite gives its side files the mode of the first.
+        // Rows contain node secrets. SQLite gives its WAL and shared-memory files the mode of the
+        // main file.
         OpenOptions::new()
             .create(true)
             .append(true)
@@ -205,8 +209,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Writes `rows` as they are in `state` (those that are gone are removed), its indexes, and `meta`
-    /// beside them, in one transaction.
+    /// Writes the given rows from `state`, its indexes and `meta` in one transaction. Rows that
+    /// `state` no longer has are deleted.
     pub fn save<'a>(
         &mut self,
         state: &State,
@@ -225,7 +229,7 @@ impl Disk {
             .map_err(|source| self.write_error(source))
     }
 
-    /// Writes all of `state` in place of what was there, in one transaction.
+    /// Replaces the file's contents with `state` in one transaction.
     pub fn replace(&mut self, state: &State, meta: &[(&str, String)]) -> Result<(), DiskError> {
         let transaction = self.connection.unchecked_transaction();
         transaction
@@ -240,12 +244,12 @@ impl Disk {
             .map_err(|source| self.write_error(source))
     }
 
-    /// Waits until all that was saved is safe from a power cut.
+    /// Makes everything saved so far durable.
     pub fn sync(&mut self) -> Result<(), DiskError> {
         self.connection
             .query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))
             .map_err(|source| self.write_error(source))?;
-        // While somebody else reads, a checkpoint may leave the newest pages in the write-ahead log, and that unsynced.
+        // With a concurrent reader, the checkpoint may leave the newest pages in the WAL, unsynced.
         let mut log = self.path.clone().into_os_string();
         log.push("-wal");
         match File::open(&log).and_then(|log| log.sync_data()) {
@@ -282,7 +286,7 @@ fn put_indexes(
     put_meta(transaction, "index", &state.index().to_string())?;
     let tables: BTreeMap<&str, u64> =
         Table::ALL.into_iter().map(|table| (table.name(), state.table_index(table))).collect();
-    // A map of names to numbers always has a text.
+    // Serializing a map of strings to numbers cannot fail.
     let tables = serde_json::to_string(&tables).unwrap_or_default();
     put_meta(transaction, "table_indexes", &tables)?;
     for (key, value) in meta {
@@ -298,7 +302,7 @@ fn put_meta(transaction: &Transaction<'_>, key: &str, value: &str) -> rusqlite::
         .map(drop)
 }
 
-/// SQLite's integers are signed; an index never gets near the difference.
+/// Converts an index to SQLite's signed integer. Indexes never approach the limit.
 fn signed(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
 }
@@ -364,7 +368,7 @@ mod tests {
         disk.connection.execute("UPDATE meta SET value = '2' WHERE key = 'format'", []).unwrap();
         drop(disk);
         let error = Disk::open(&path).unwrap_err();
-        assert!(error.to_string().contains("has format 2, this binary knows up to 1"), "{error}");
+        assert!(error.to_string().contains("has format 2, but this binary supports up to 1"), "{error}");
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! What changed, as the event stream tells it. Kept as shared rows and written as JSON only for those who
-//! listen.
+//! Row changes and the events that the event stream derives from them.
+//!
+//! Events share the state's rows, and are converted to JSON only when a subscriber reads them.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use stead_model::{
 use super::key::RowKey;
 use super::row::Row;
 
-/// The row that changed: as it is now, or as it was before it was removed.
+/// The changed row: its new value, or its last value if it was removed.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Object {
     Node(Arc<Node>),
@@ -29,23 +30,23 @@ pub enum Object {
     AclRole(Arc<AclRole>),
     AclToken(Arc<AclToken>),
     Variable(Arc<SealedVariable>),
-    /// Rows that nobody is told of.
+    /// A row that produces no event.
     None,
 }
 
 /// A row that a command changed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Change {
-    /// Which.
+    /// The row's key.
     pub row: RowKey,
-    /// What it is now, or was.
+    /// The row's new value, or its last value if it was removed.
     pub object: Object,
-    /// Whether it is gone.
+    /// Whether the row was removed.
     pub is_removed: bool,
 }
 
 impl Change {
-    /// The job it belongs to.
+    /// Returns the job that the row belongs to, if any.
     pub fn job_key(&self) -> Option<JobKey> {
         match (&self.row, &self.object) {
             (RowKey::Job(key) | RowKey::Summary(key) | RowKey::Submission(key, _), _) => {
@@ -86,27 +87,27 @@ impl Change {
     }
 }
 
-/// Something that subscribers of the event stream are told.
+/// An event for subscribers of the event stream.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StateEvent {
-    /// Nomad's type. Nomad: by the command that caused it, not by the row: an allocation that a scheduler
-    /// made comes as `PlanResult`.
+    /// Nomad's event type. As in Nomad, it depends on the command and not on the row: an allocation
+    /// created by a scheduler has type `PlanResult`.
     pub kind: &'static str,
-    /// Where it happened.
+    /// Raft index of the command.
     pub index: Index,
-    /// What changed.
+    /// The changed row.
     pub object: Object,
-    /// Whether it is gone.
+    /// Whether the row was removed.
     pub is_removed: bool,
 }
 
 impl StateEvent {
-    /// The event of a change, if it is one that subscribers are told of.
+    /// Returns the event for a change, or `None` if such changes are not published.
     pub(crate) fn of(change: &Change, kind: &'static str, index: Index) -> Option<Self> {
         let told = match (&change.object, &change.row) {
             (Object::Row(_), RowKey::Row(super::command::RowTable::NodePools, _)) => true,
             (Object::Row(_) | Object::None, _) => false,
-            // Nomad: removed evaluations, allocations and deployments are not told of.
+            // Nomad publishes no events for deleted evaluations, allocations and deployments.
             (Object::Eval(_) | Object::Alloc(_) | Object::Deployment(_), _) => !change.is_removed,
             (Object::Job(_), RowKey::Job(_)) | (Object::Node(_) | Object::Service(_), _) => true,
             (
@@ -118,7 +119,8 @@ impl StateEvent {
             ) => true,
             (Object::Job(_), _) => false,
         };
-        // Nomad: services are told and taken back by commands of their own.
+        // Nomad registers and deregisters services with separate commands, which have their own
+        // event types.
         let kind = match (&change.object, change.is_removed) {
             (Object::Service(_), false) => "ServiceRegistration",
             (Object::Service(_), true) => "ServiceDeregistration",
@@ -129,7 +131,7 @@ impl StateEvent {
         told.then(|| Self { kind, index, object: change.object.clone(), is_removed })
     }
 
-    /// Its topic.
+    /// Returns the event's topic.
     pub fn topic(&self) -> &'static str {
         match self.object {
             Object::Node(_) => "Node",
@@ -146,7 +148,7 @@ impl StateEvent {
         }
     }
 
-    /// The id of what changed.
+    /// Returns the ID of the changed object.
     pub fn key(&self) -> &str {
         match &self.object {
             Object::Node(node) => node.id.as_str(),
@@ -164,7 +166,7 @@ impl StateEvent {
         }
     }
 
-    /// Its namespace; empty for what has none.
+    /// Returns the object's namespace, or an empty string if it has none.
     pub fn namespace(&self) -> &str {
         match &self.object {
             Object::Job(job) => &job.namespace,
@@ -182,7 +184,8 @@ impl StateEvent {
         }
     }
 
-    /// Related ids that a subscription may name instead of the key. Nomad: an empty one stays in the list.
+    /// Returns related IDs that a subscription can match instead of the key. As in Nomad, empty IDs
+    /// stay in the list.
     pub fn filter_keys(&self) -> Vec<String> {
         match &self.object {
             Object::Eval(eval) => vec![eval.job_id.clone(), eval.deployment_id.to_string()],
@@ -202,11 +205,11 @@ impl StateEvent {
         }
     }
 
-    /// The event as subscribers get it.
+    /// Converts the event to its API form.
     pub fn to_model(&self) -> Event {
         let row = match &self.object {
             Object::Node(node) => {
-                // Its secret is nobody's business.
+                // Redact the node's secret.
                 value(&Node { secret_id: String::new(), ..Node::clone(node) })
             }
             Object::Job(job) => value(&**job),
@@ -218,16 +221,16 @@ impl StateEvent {
             Object::Service(service) => value(&**service),
             Object::AclPolicy(policy) => {
                 let mut policy = value(&**policy);
-                // Nomad: the text says it all.
+                // Nomad sends only the rules text.
                 policy["RulesJSON"] = Value::Null;
                 policy
             }
             Object::AclRole(role) => value(&**role),
-            // Nobody learns a secret from it.
+            // Redact the token's secret.
             Object::AclToken(token) => {
                 value(&AclToken { secret_id: Secret::default(), ..AclToken::clone(token) })
             }
-            // Neither what it holds nor what proves that somebody locked it.
+            // Omit the items, and the lock, whose ID proves ownership.
             Object::Variable(variable) => {
                 value(&VariableMetadata { lock: None, ..variable.metadata.clone() })
             }

@@ -1,11 +1,13 @@
-//! A secondary index: many values under one key, as one ordered set of pairs. One set instead of a set per
-//! key, because a key with one value would cost a whole node of its own.
+//! A secondary index with many values per key.
+//!
+//! It is one ordered set of pairs. A set per key would cost a whole tree node for every key with a
+//! single value.
 
 use std::hash::Hash;
 
 use imbl::OrdSet;
 
-/// Values under keys; a clone shares all of it.
+/// A persistent multimap. Clones share structure.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Grouped<K: Ord + Clone + Hash, V: Ord + Clone + Hash>(OrdSet<(K, V)>);
 
@@ -24,14 +26,14 @@ impl<K: Ord + Clone + Hash, V: Ord + Clone + Hash + Default> Grouped<K, V> {
         self.0.remove(&(key, value));
     }
 
-    /// The values under `key`, in order. The default value must be the least one.
+    /// Returns the values of `key` in order. `V::default()` must be the smallest value.
     pub(crate) fn of<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
         let key = key.clone();
         let from = (key.clone(), V::default());
         self.0.range(from..).take_while(move |(other, _)| *other == key).map(|(_, value)| value)
     }
 
-    /// Every key with each of its values, in order.
+    /// Returns all key-value pairs in order.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = &(K, V)> {
         self.0.iter()
     }

@@ -1,4 +1,4 @@
-//! What a row is called: its table and its key, in memory, on disk and to those who wait for it.
+//! Table and row identifiers, used in memory, on disk and by blocking queries.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use stead_model::{AllocId, DeploymentId, EvalId, Index, JobKey, KeyId, NodeId, V
 
 use super::command::RowTable;
 
-/// A table of the state. Each has its own last index, which blocking queries on lists wait for.
+/// A table of the state. Each has its own last-modified index, on which blocking list queries wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Table {
     Nodes,
@@ -31,14 +31,15 @@ pub enum Table {
     AclPolicies,
     AclRoles,
     AclTokens,
-    /// The catalogue. Its rows are parts of those of allocations; on disk it has none.
+    /// The service catalog. Registrations are stored inside allocations, so this table has no rows
+    /// on disk.
     Services,
-    /// Parts of a snapshot that is to take the place of all the others.
+    /// Chunks of a snapshot that is being restored.
     Restoration,
 }
 
 impl Table {
-    /// Every table, in an order in which rows can be read back: what others refer to comes first.
+    /// All tables in load order: referenced tables come first.
     pub const ALL: [Self; 24] = [
         Self::ClusterMeta,
         Self::Namespaces,
@@ -66,7 +67,7 @@ impl Table {
         Self::Restoration,
     ];
 
-    /// Its name on disk.
+    /// Returns the table's name on disk.
     pub fn name(self) -> &'static str {
         match self {
             Self::Nodes => "nodes",
@@ -96,12 +97,12 @@ impl Table {
         }
     }
 
-    /// The table of that name.
+    /// Looks up a table by its name on disk.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|table| table.name() == name)
     }
 
-    /// The kind of plain rows it holds, if it holds such.
+    /// Returns the matching `RowTable` if this is a plain JSON table.
     pub fn rows(self) -> Option<RowTable> {
         match self {
             Self::Namespaces => Some(RowTable::Namespaces),
@@ -151,18 +152,18 @@ impl From<RowTable> for Table {
     }
 }
 
-/// A version of a job. The index of its creation tells it from an earlier job of the same ID that was purged.
+/// Identifies a job version. The create index distinguishes it from a purged job with the same ID.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct VersionKey {
     /// The job.
     pub job: JobKey,
-    /// When the job was first registered.
+    /// Raft index at which the job was first registered.
     pub created: Index,
-    /// The version.
+    /// The version number.
     pub version: u64,
 }
 
-/// A row.
+/// Identifies a row.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RowKey {
     Node(NodeId),
@@ -174,23 +175,23 @@ pub enum RowKey {
     Alloc(AllocId),
     Deployment(DeploymentId),
     Row(RowTable, Arc<str>),
-    /// By the registration's id.
+    /// A service, by registration ID.
     Service(Arc<str>),
     RootKey(KeyId),
     Variable(VariableKey),
     ClusterId,
     AclPolicy(Arc<str>),
     AclRole(Arc<str>),
-    /// By its accessor.
+    /// A token, by accessor ID.
     AclToken(Arc<str>),
-    /// When the first token of an operator was made.
+    /// The index of the ACL bootstrap.
     AclBootstrap,
-    /// By its number.
+    /// A restore chunk, by number.
     Part(u32),
 }
 
 impl RowKey {
-    /// The table it is in.
+    /// Returns the row's table.
     pub fn table(&self) -> Table {
         match self {
             Self::Node(_) => Table::Nodes,
@@ -213,8 +214,8 @@ impl RowKey {
         }
     }
 
-    /// Its key on disk: unique in its table, readable, and only ever written; what a row is called when it
-    /// is read back stands in the row itself.
+    /// Returns the row's key on disk: human-readable and unique within its table. Typed keys are
+    /// not parsed back from it; they are rebuilt from the row's value.
     pub fn text(&self) -> String {
         match self {
             Self::Node(id) => id.as_str().to_owned(),
@@ -238,15 +239,15 @@ impl RowKey {
     }
 }
 
-/// The row of the cluster's facts that tells when the first token of an operator was made.
+/// Key of the ACL bootstrap index in the `cluster_meta` table.
 pub(crate) const ACL_BOOTSTRAP: &str = "acl_bootstrap";
 
-/// `namespace/job`. A job's ID may hold slashes, so those of the namespace (which should have none) are escaped.
+/// Formats `namespace/job`. A job ID may contain slashes, so any in the namespace are escaped.
 fn job_text(key: &JobKey) -> String {
     format!("{}/{}", key.namespace.replace('%', "%25").replace('/', "%2F"), key.id)
 }
 
-/// The key of a job's row in tables of plain rows.
+/// Returns the key of a job's row in the plain JSON tables.
 pub(crate) fn job_row_key(key: &JobKey) -> String {
     format!("{}/{}", key.namespace, key.id)
 }

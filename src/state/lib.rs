@@ -1,27 +1,30 @@
-//! ◆ The replicated state machine: a command changes rows and yields events.
+//! The replicated state machine: commands change rows and produce events.
 //!
-//! - [`command`]: every intention that may enter the log, one variant each. Ids and times come in it, so
-//!   applying the same log gives the same state everywhere.
-//! - [`State`]: the tables, as maps that share structure: a clone costs nothing, never blocks a writer and
-//!   is what schedulers and readers look at. What it answers stands in `read.rs`, `variables.rs` and `acl.rs`.
-//! - [`apply()`]: `(State, Command, Index) → Applied`, one file per noun under `apply/`. Never fails on content:
-//!   a refused command is a refusal that is equal on every replica.
-//! - `restoration.rs`: a snapshot that takes the place of the state.
-//! - `row.rs`: rows as text and back; `disk.rs` (◇) writes changed rows to `state.db`; `watch.rs` (◇) wakes
-//!   blocking queries and feeds the event stream.
+//! - [`command`]: every operation that can enter the Raft log. Commands carry their own IDs and
+//!   timestamps, so the same log gives the same state on every server.
+//! - [`State`]: the tables, as persistent maps. A clone is a cheap snapshot that never blocks the
+//!   writer. Queries are in `read.rs`, `variables.rs` and `acl.rs`.
+//! - [`apply()`]: `(State, Command, Index) → Applied`, with one file per object type under
+//!   `apply/`.
+//!   An invalid command is rejected identically on every replica.
+//! - `restore.rs`: replaces the state with a snapshot.
+//! - `row.rs`: row encoding. `disk.rs` writes changed rows to `state.db`, and `watch.rs` wakes
+//!   blocking queries and feeds the event stream. Only those two files have side effects.
 //!
-//! An allocation holds its job as a shared pointer. In the log and on disk it is left out and linked again
-//! by the job's creation and version, so a version is kept for as long as an allocation runs it, even after
-//! the job was purged.
+//! An allocation holds a shared pointer to its job. The log and the database omit the job, which is
+//! linked again by create index and version. A job version is therefore retained while any
+//! allocation references it, even after the job is purged.
 //!
 //! ```text
 //! Command ──apply──▶ State' (snapshot) ──▶ readers, schedulers
-//!                    ├─ changes ──▶ disk (changed rows), watch (who waits for these rows)
+//!                    ├─ changes ──▶ disk (changed rows), watch (blocking queries)
 //!                    └─ events ───▶ event stream
 //! ```
 //!
-//! Only `raft` calls apply; `server`, `http` and the schedulers read snapshots. It imports no room but the
-//! nouns (and `sys` for the clock of deadlines).
+//! Only `raft` calls `apply`; `server`, `http` and the schedulers read snapshots. This crate
+//! depends only on `model`, and on `sys` for deadline clocks.
+//!
+//! Pure: no I/O, clock or randomness.
 
 #![warn(clippy::wildcard_enum_match_arm)]
 

@@ -1,4 +1,4 @@
-//! What a snapshot answers. Lists come in the order of their ids.
+//! Queries on a state snapshot. Lists are sorted by ID.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -17,42 +17,42 @@ use super::row::Row;
 use super::tables::State;
 
 impl State {
-    /// The last command it saw.
+    /// Returns the index of the last applied command.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// The last command that changed something in `table`; 0 when none did.
+    /// Returns the index of the last change to `table`, or 0 if there was none.
     pub fn table_index(&self, table: Table) -> Index {
         self.table_indexes[table.slot()]
     }
 
-    /// The greatest of several tables' indexes, for lists that join them.
+    /// Returns the highest index of several tables, for queries that join them.
     pub fn tables_index(&self, tables: &[Table]) -> Index {
         tables.iter().map(|table| self.table_index(*table)).max().unwrap_or_default()
     }
 
-    /// The cluster's identity, once it has one.
+    /// Returns the cluster ID, if it is set.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
     }
 
-    /// Whether a part of a snapshot has come, and not its end.
+    /// Whether a snapshot restore is in progress.
     pub fn is_restoring(&self) -> bool {
         !self.restoration.is_empty()
     }
 
-    /// A job's current version.
+    /// Returns a job's current version.
     pub fn job(&self, key: &JobKey) -> Option<&Arc<Job>> {
         self.jobs.get(key)
     }
 
-    /// All jobs, by namespace and ID.
+    /// Returns all jobs, sorted by namespace and ID.
     pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.jobs.values()
     }
 
-    /// Jobs that `parent` launched or dispatched.
+    /// Returns the jobs launched or dispatched from `parent`.
     pub fn children<'a>(&'a self, parent: &JobKey) -> impl Iterator<Item = &'a Arc<Job>> + use<'a> {
         let namespace = Arc::clone(&parent.namespace);
         self.children.of(parent).filter_map(move |id| {
@@ -60,20 +60,20 @@ impl State {
         })
     }
 
-    /// When a periodic job was last launched; never, if it was not.
+    /// Returns the last launch time of a periodic job, or `Timestamp::NEVER`.
     pub fn last_launch(&self, key: &JobKey) -> Timestamp {
         let row = self.row(RowTable::PeriodicLaunches, &job_row_key(key));
         let launch = row.and_then(|row| row.value["Launch"].as_i64());
         launch.map_or(Timestamp::NEVER, Timestamp)
     }
 
-    /// A version of a job that was not purged.
+    /// Returns a version of a job, unless the job was purged.
     pub fn job_version(&self, key: &JobKey, version: u64) -> Option<&Arc<Job>> {
         let created = self.jobs.get(key)?.create_index;
         self.versions.get(&VersionKey { job: key.clone(), created, version })
     }
 
-    /// The versions of a job that are kept, newest first.
+    /// Returns the retained versions of a job, newest first.
     pub fn job_versions(&self, key: &JobKey) -> Vec<&Arc<Job>> {
         let Some(created) = self.jobs.get(key).map(|job| job.create_index) else {
             return Vec::new();
@@ -83,33 +83,33 @@ impl State {
         found
     }
 
-    /// The versions of one creation of a job, oldest first.
+    /// Returns the versions of the job with this create index, oldest first.
     pub(crate) fn versions_of(&self, key: &JobKey, created: Index) -> Vec<&Arc<Job>> {
         let version = |version| VersionKey { job: key.clone(), created, version };
         self.versions.range(version(0)..=version(u64::MAX)).map(|(_, job)| job).collect()
     }
 
-    /// What a version of a job was submitted as.
+    /// Returns the submitted source of a job version.
     pub fn job_submission(&self, key: &JobKey, version: u64) -> Option<&Arc<JobSubmission>> {
         self.submissions.get(&(key.clone(), version))
     }
 
-    /// How many allocations of a job are in which state.
+    /// Returns a job's allocation counts by status.
     pub fn job_summary(&self, key: &JobKey) -> Option<&Arc<JobSummary>> {
         self.summaries.get(key)
     }
 
-    /// An evaluation.
+    /// Returns an evaluation by ID.
     pub fn eval(&self, id: &EvalId) -> Option<&Arc<Evaluation>> {
         self.evals.get(id)
     }
 
-    /// All evaluations.
+    /// Returns all evaluations.
     pub fn evals(&self) -> impl Iterator<Item = &Arc<Evaluation>> {
         self.evals.values()
     }
 
-    /// Evaluations whose ID begins with `prefix`.
+    /// Returns the evaluations whose ID starts with `prefix`.
     pub fn evals_by_prefix<'a>(
         &'a self,
         prefix: &'a str,
@@ -120,7 +120,7 @@ impl State {
             .map(|(_, eval)| eval)
     }
 
-    /// Evaluations of a job.
+    /// Returns the evaluations of a job.
     pub fn evals_by_job<'a>(
         &'a self,
         key: &JobKey,
@@ -128,17 +128,17 @@ impl State {
         self.evals_of_job.of(key).filter_map(|id| self.evals.get(id))
     }
 
-    /// An allocation.
+    /// Returns an allocation by ID.
     pub fn alloc(&self, id: &AllocId) -> Option<&Arc<Allocation>> {
         self.allocs.get(id)
     }
 
-    /// All allocations.
+    /// Returns all allocations.
     pub fn allocs(&self) -> impl Iterator<Item = &Arc<Allocation>> {
         self.allocs.values()
     }
 
-    /// Allocations whose ID begins with `prefix`.
+    /// Returns the allocations whose ID starts with `prefix`.
     pub fn allocs_by_prefix<'a>(
         &'a self,
         prefix: &'a str,
@@ -149,7 +149,7 @@ impl State {
             .map(|(_, alloc)| alloc)
     }
 
-    /// Allocations of a job, also those of an earlier job of that ID.
+    /// Returns the allocations of a job, including those of earlier jobs with the same ID.
     pub fn allocs_by_job<'a>(
         &'a self,
         key: &JobKey,
@@ -157,7 +157,7 @@ impl State {
         self.allocs_of_job.of(key).filter_map(|id| self.allocs.get(id))
     }
 
-    /// Allocations that an evaluation placed.
+    /// Returns the allocations that an evaluation placed.
     pub fn allocs_by_eval<'a>(
         &'a self,
         id: &EvalId,
@@ -165,7 +165,7 @@ impl State {
         self.allocs_of_eval.of(id).filter_map(|id| self.allocs.get(id))
     }
 
-    /// Allocations of a deployment.
+    /// Returns the allocations of a deployment.
     pub fn allocs_by_deployment<'a>(
         &'a self,
         id: &DeploymentId,
@@ -173,7 +173,7 @@ impl State {
         self.allocs_of_deployment.of(id).filter_map(|id| self.allocs.get(id))
     }
 
-    /// Allocations that offer a service.
+    /// Returns the allocations that register a service.
     pub fn allocs_by_service<'a>(
         &'a self,
         key: &ServiceKey,
@@ -181,12 +181,13 @@ impl State {
         self.allocs_of_service.of(key).filter_map(|id| self.allocs.get(id))
     }
 
-    /// Every service of the catalogue with each allocation that offers it, by namespace and name.
+    /// Returns each service paired with each allocation that registers it, sorted by namespace and
+    /// name.
     pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &Arc<Allocation>)> {
         self.allocs_of_service.pairs().filter_map(|(key, id)| Some((key, self.allocs.get(id)?)))
     }
 
-    /// Allocations of a node: what it should look at.
+    /// Returns the allocations of a node.
     pub fn allocs_by_node<'a>(
         &'a self,
         id: &NodeId,
@@ -194,7 +195,7 @@ impl State {
         self.allocs_of_node.of(id).filter_map(|id| self.allocs.get(id))
     }
 
-    /// Allocations of a node that are not terminal: what takes room on it. Costs nothing for the others.
+    /// Returns the non-terminal allocations of a node, without scanning terminal ones.
     pub fn allocs_by_node_non_terminal<'a>(
         &'a self,
         id: &NodeId,
@@ -202,12 +203,13 @@ impl State {
         self.live_of_node.of(id).filter_map(|id| self.allocs.get(id))
     }
 
-    /// What is taken on a node, by allocations that it has not ended. Kept up, never summed.
+    /// Returns the resources used on a node by allocations that are not client-terminal. The sum is
+    /// maintained incrementally.
     pub fn node_use(&self, id: &NodeId) -> Cow<'_, NodeUse> {
         self.node_use.get(id).map(|usage| Cow::Borrowed(&**usage)).unwrap_or_default()
     }
 
-    /// Allocations of a job that are not terminal. Costs nothing for the others.
+    /// Returns the non-terminal allocations of a job, without scanning terminal ones.
     pub fn allocs_by_job_non_terminal<'a>(
         &'a self,
         key: &JobKey,
@@ -215,17 +217,17 @@ impl State {
         self.live_of_job.of(key).filter_map(|id| self.allocs.get(id))
     }
 
-    /// A deployment.
+    /// Returns a deployment by ID.
     pub fn deployment(&self, id: &DeploymentId) -> Option<&Arc<Deployment>> {
         self.deployments.get(id)
     }
 
-    /// All deployments.
+    /// Returns all deployments.
     pub fn deployments(&self) -> impl Iterator<Item = &Arc<Deployment>> {
         self.deployments.values()
     }
 
-    /// Deployments whose ID begins with `prefix`.
+    /// Returns the deployments whose ID starts with `prefix`.
     pub fn deployments_by_prefix<'a>(
         &'a self,
         prefix: &'a str,
@@ -236,7 +238,7 @@ impl State {
             .map(|(_, deployment)| deployment)
     }
 
-    /// Deployments of a job, also those of an earlier job of that ID.
+    /// Returns the deployments of a job, including those of earlier jobs with the same ID.
     pub fn deployments_by_job<'a>(
         &'a self,
         key: &JobKey,
@@ -244,23 +246,23 @@ impl State {
         self.deployments_of_job.of(key).filter_map(|id| self.deployments.get(id))
     }
 
-    /// The deployment of a job that was made last.
+    /// Returns a job's most recent deployment.
     pub fn latest_deployment(&self, key: &JobKey) -> Option<&Arc<Deployment>> {
         self.deployments_by_job(key)
             .max_by(|a, b| (a.create_index, &a.id).cmp(&(b.create_index, &b.id)))
     }
 
-    /// A node.
+    /// Returns a node by ID.
     pub fn node(&self, id: &NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(id)
     }
 
-    /// All nodes.
+    /// Returns all nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
 
-    /// Nodes whose ID begins with `prefix`.
+    /// Returns the nodes whose ID starts with `prefix`.
     pub fn nodes_by_prefix<'a>(
         &'a self,
         prefix: &'a str,
@@ -271,17 +273,17 @@ impl State {
             .map(|(_, node)| node)
     }
 
-    /// A plain row.
+    /// Returns a row of a plain JSON table.
     pub fn row(&self, table: RowTable, key: &str) -> Option<&Arc<Row>> {
         self.plain(table).get(key)
     }
 
-    /// The rows of a plain table, by key.
+    /// Returns the rows of a plain JSON table, sorted by key.
     pub fn rows(&self, table: RowTable) -> impl Iterator<Item = (&Arc<str>, &Arc<Row>)> {
         self.plain(table).iter()
     }
 
-    /// How many rows each table has.
+    /// Returns the number of rows per table.
     pub fn counts(&self) -> HashMap<Table, usize> {
         let mut counts = HashMap::from([
             (Table::Nodes, self.nodes.len()),

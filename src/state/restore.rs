@@ -1,46 +1,48 @@
-//! A snapshot that takes the place of the state.
+//! Log commands that replace the state with an operator's snapshot.
 //!
-//! No entry of the log may be long, so it comes in parts, and then takes effect at once:
+//! Log entries are limited in size, so the snapshot is sent in chunks and then applied atomically:
 //!
 //! ```text
-//! Begin ──▶ Rows ──▶ Rows … ──▶ End: the state is what the snapshot says
-//!              └──── Forget, or another Begin: as if nothing had come
+//! Begin ──▶ Rows ──▶ Rows … ──▶ End: the snapshot replaces the state
+//!              └──── Forget, or another Begin: the chunks are discarded
 //! ```
 //!
-//! The parts are rows of the state until then, so that a server that is told of it half way, or starts again, has them too.
+//! Until then the chunks are rows of the state, so a server that joins or restarts midway has them
+//! too.
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Index, StoredRow};
 
-/// A step of it.
+/// One step of a restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Restoration {
-    /// A snapshot comes. What came of another is forgotten.
+    /// Starts a restore, discarding the chunks of any unfinished one.
     Begin {
-        /// Tells it from others.
+        /// Unique ID of this restore.
         id: String,
-        /// The state's index in it: what follows is newer than all that anybody remembers.
+        /// The snapshot's index. The state's index is raised to it, so later changes are newer than
+        /// any index that a client has seen.
         index: Index,
     },
-    /// Some of its rows.
+    /// A chunk of the snapshot's rows.
     Rows(Part),
-    /// It is all there, and takes effect.
+    /// Replaces the state with the received chunks.
     End {
-        /// Which.
+        /// ID of the restore.
         id: String,
-        /// How many parts there are, the first without rows.
+        /// Number of chunks, including the empty chunk 0.
         parts: usize,
     },
-    /// It will not come to its end.
+    /// Aborts the restore.
     Forget,
 }
 
-/// Some rows of a snapshot.
+/// A chunk of a snapshot's rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Part {
-    /// Of which restoration.
+    /// ID of the restore.
     pub id: String,
-    /// From 1 on; 0 says that it has begun.
+    /// Sequence number, starting at 1. Chunk 0 is an empty marker written by `Begin`.
     pub number: u32,
     /// The rows.
     pub rows: Vec<StoredRow>,

@@ -1,4 +1,4 @@
-//! Rows as text: what goes to disk and to other servers, and how a state is made of them again.
+//! Encodes rows as JSON for disk and snapshots, and rebuilds a state from them.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use super::key::{ACL_BOOTSTRAP, RowKey, Table, VersionKey};
 use super::restore::Part;
 use super::tables::{State, version_key};
 
-/// A plain row: JSON with the indexes at which it was made and last changed, which it also holds itself.
+/// A row of a plain JSON table. Its indexes are also stored inside the JSON.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Row {
-    /// The row, an object with `CreateIndex` and `ModifyIndex`.
+    /// A JSON object that includes `CreateIndex` and `ModifyIndex`.
     pub value: Value,
-    /// When it was made.
+    /// Raft index of the row's creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
 impl Row {
-    /// A row of `value`; `None` when that is not an object.
+    /// Creates a row, or returns `None` if `value` is not an object.
     pub fn new(mut value: Value, create_index: Index, modify_index: Index) -> Option<Self> {
         let object = value.as_object_mut()?;
         object.insert("CreateIndex".to_owned(), create_index.into());
@@ -33,7 +33,7 @@ impl Row {
         Some(Self { value, create_index, modify_index })
     }
 
-    /// The rows that are always there.
+    /// Returns the built-in namespace and node pools.
     pub(crate) fn built_in() -> impl Iterator<Item = (RowTable, Arc<str>, Self)> {
         let pool = |name: &str, description: &str| json!({ "Name": name, "Description": description, "Meta": null, "SchedulerConfiguration": null });
         let rows = [
@@ -52,23 +52,23 @@ impl Row {
     }
 }
 
-/// A row that cannot be understood.
+/// A stored row could not be decoded.
 #[derive(Debug, thiserror::Error)]
-#[error("row `{key}` of `{table}` cannot be read; the file was changed by something else")]
+#[error("failed to decode row `{key}` of `{table}`: the file is corrupt or was modified externally")]
 pub struct RowError {
-    /// Its table.
+    /// The table name.
     pub table: &'static str,
-    /// Its key.
+    /// The row's key.
     pub key: String,
-    /// Why.
+    /// The underlying error.
     #[source]
     pub source: serde_json::Error,
 }
 
 impl State {
-    /// The text of a row and when it last changed; `None` when it is not there (any more).
+    /// Returns a row's JSON and modify index, or `None` if it does not exist.
     ///
-    /// A version is not there while it is the current one: the job's row has it.
+    /// A job's current version has no version row, because the job's own row contains it.
     pub fn row_text(&self, key: &RowKey) -> Option<(String, Index)> {
         match key {
             RowKey::Node(id) => self.nodes.get(id).map(|r| (text(&**r), r.modify_index)),
@@ -89,7 +89,7 @@ impl State {
                 let row = self.row(*table, id)?;
                 Some((text(&row.value), row.modify_index))
             }
-            // It is a part of its allocation's row.
+            // Stored inside its allocation's row.
             RowKey::Service(_) => None,
             RowKey::RootKey(id) => self.root_keys.get(id).map(|r| (text(&**r), r.modify_index)),
             RowKey::Variable(id) => {
@@ -108,7 +108,7 @@ impl State {
         }
     }
 
-    /// Every row as text, in an order in which they can be read back.
+    /// Returns all rows as JSON, in load order.
     pub fn stored_rows(&self) -> impl Iterator<Item = StoredRow> + '_ {
         self.row_keys().filter_map(|key| {
             let value = RawValue::from_string(self.row_text(&key)?.0).ok()?;
@@ -120,7 +120,7 @@ impl State {
         self.jobs.get(&key.job).is_some_and(|job| version_key(job) == *key)
     }
 
-    /// The names of all rows, in an order in which they can be read back.
+    /// Returns the keys of all rows, in load order.
     pub fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
         let plain = Table::ALL.into_iter().filter_map(Table::rows).flat_map(|table| {
             self.rows(table).map(move |(key, _)| RowKey::Row(table, Arc::clone(key)))
@@ -144,7 +144,7 @@ impl State {
             .chain(self.restoration.keys().copied().map(RowKey::Part))
     }
 
-    /// Adds a row that was read back. Tables come in the order of [`Table::ALL`], then
+    /// Adds a stored row. Load the tables in the order of [`Table::ALL`], then call
     /// [`State::restore_indexes`].
     pub fn restore_row(&mut self, table: Table, key: &str, value: &str) -> Result<(), RowError> {
         match table {
@@ -205,7 +205,7 @@ impl State {
         Ok(())
     }
 
-    /// Sets the indexes of a state that was read back: its own, and each table's by name.
+    /// Sets the index of a loaded state, and the index of each named table.
     pub fn restore_indexes<'a>(
         &mut self,
         index: Index,
@@ -219,8 +219,8 @@ impl State {
         }
     }
 
-    /// Links an allocation with its version of the job, if that is known. One that was planned before its job was
-    /// registered names no creation.
+    /// Links an allocation to its job version, if that exists. An allocation planned before its job
+    /// was registered has no job create index, and uses the current job's.
     pub(crate) fn attach(&self, alloc: Allocation) -> Allocation {
         if alloc.job.is_some() {
             return alloc;
@@ -240,13 +240,14 @@ impl State {
 }
 
 fn text<T: Serialize + ?Sized>(row: &T) -> String {
-    // Fails only for maps whose keys are no strings and for floats that are no numbers; JSON came in, so
-    // there are neither.
+    // Serialization fails only for non-string map keys and non-finite floats. Rows originate from
+    // JSON and have neither.
     sparse_json::text(row).unwrap_or_default()
 }
 
 fn parse<T: DeserializeOwned>(table: Table, key: &str, value: &str) -> Result<T, RowError> {
-    // As bytes, as requests are read: the reader of every noun is compiled once.
+    // Parse from bytes, as request bodies are, so that each type's deserializer is compiled only
+    // once.
     serde_json::from_slice(value.as_bytes()).map_err(|source| RowError {
         table: table.name(),
         key: key.to_owned(),

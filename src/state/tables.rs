@@ -1,4 +1,5 @@
-//! The tables, and how rows go in and out of them with every index kept in step.
+//! The in-memory tables, and the insert and remove operations that keep their secondary indexes
+//! consistent.
 
 use std::sync::Arc;
 
@@ -17,11 +18,11 @@ use super::key::{Table, VersionKey};
 use super::restore::Part;
 use super::row::Row;
 
-/// The rows of a plain table, by key.
+/// The rows of a plain JSON table, by key.
 type Rows = OrdMap<Arc<str>, Arc<Row>>;
 
-/// Everything the servers agree on. A clone shares all rows, costs next to nothing, and never changes: it is
-/// a snapshot. Only [`super::apply()`] makes the next one.
+/// The replicated state. A clone is a cheap snapshot that shares all rows and is unaffected by
+/// later changes. Only [`super::apply()`] advances the state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct State {
     pub(crate) index: Index,
@@ -29,19 +30,19 @@ pub struct State {
     pub(crate) cluster_id: Option<Arc<str>>,
     pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,
     pub(crate) jobs: OrdMap<JobKey, Arc<Job>>,
-    /// Every version that is kept, the current one too.
+    /// All retained job versions, including the current ones.
     pub(crate) versions: OrdMap<VersionKey, Arc<Job>>,
     pub(crate) submissions: OrdMap<(JobKey, u64), Arc<JobSubmission>>,
     pub(crate) summaries: OrdMap<JobKey, Arc<JobSummary>>,
     pub(crate) evals: OrdMap<EvalId, Arc<Evaluation>>,
     pub(crate) allocs: OrdMap<AllocId, Arc<Allocation>>,
     pub(crate) deployments: OrdMap<DeploymentId, Arc<Deployment>>,
-    /// Plain rows, by table.
+    /// Plain JSON rows, indexed by `RowTable`.
     rows: [Rows; RowTable::COUNT],
     pub(crate) root_keys: OrdMap<KeyId, Arc<RootKey>>,
     pub(crate) variables: OrdMap<VariableKey, Arc<SealedVariable>>,
     pub(crate) acl: AclTables,
-    /// A snapshot that comes, part by part; in the first is nothing but its name.
+    /// Chunks of the restore in progress. Chunk 0 holds only the restore's ID.
     pub(crate) restoration: OrdMap<u32, Arc<Part>>,
     pub(crate) children: Grouped<JobKey, Arc<str>>,
     pub(crate) evals_of_job: Grouped<JobKey, EvalId>,
@@ -50,12 +51,12 @@ pub struct State {
     pub(crate) allocs_of_eval: Grouped<EvalId, AllocId>,
     pub(crate) allocs_of_deployment: Grouped<DeploymentId, AllocId>,
     pub(crate) allocs_of_node: Grouped<NodeId, AllocId>,
-    /// The catalogue: who offers each service.
+    /// The service catalog: the allocations that register each service.
     pub(crate) allocs_of_service: Grouped<ServiceKey, AllocId>,
-    /// Of those the ones that are not terminal.
+    /// Non-terminal allocations only.
     pub(crate) live_of_node: Grouped<NodeId, AllocId>,
     pub(crate) live_of_job: Grouped<JobKey, AllocId>,
-    /// What is taken on each node, by allocations that their node has not ended.
+    /// Resources used per node by allocations that are not client-terminal.
     pub(crate) node_use: OrdMap<NodeId, Arc<NodeUse>>,
 }
 
@@ -66,8 +67,8 @@ impl Default for State {
 }
 
 impl State {
-    /// The state before the first command: nothing but the namespace `default` and the pools `all` and
-    /// `default`, which are always there.
+    /// Creates the initial state, which contains only the namespace `default` and the node pools
+    /// `all` and `default`.
     pub fn new() -> Self {
         let mut state = Self {
             index: 0,
@@ -119,7 +120,7 @@ impl State {
         self.nodes.remove(id)
     }
 
-    /// Makes `job` the current version.
+    /// Stores `job` as the current version.
     pub(crate) fn insert_job(&mut self, job: Job) -> Arc<Job> {
         let job = Arc::new(job);
         let key = job.key();
@@ -131,7 +132,7 @@ impl State {
         job
     }
 
-    /// Takes the job out, but not its versions.
+    /// Removes the job, but not its versions.
     pub(crate) fn remove_job(&mut self, key: &JobKey) -> Option<Arc<Job>> {
         let job = self.jobs.remove(key)?;
         if let Some(parent) = parent_key(&job) {
@@ -140,7 +141,7 @@ impl State {
         Some(job)
     }
 
-    /// Adds a version that is not the current one.
+    /// Stores a version that is not the current one.
     pub(crate) fn insert_version(&mut self, job: Arc<Job>) {
         self.versions.insert(version_key(&job), job);
     }
@@ -253,18 +254,17 @@ impl State {
     }
 }
 
-/// The services that an allocation has in the catalogue.
+/// Returns the services that an allocation has in the catalog.
 fn services_of(alloc: &Allocation) -> impl Iterator<Item = ServiceKey> + '_ {
     let listed = alloc.services.iter().filter(|service| !service.withdrawn);
     listed.map(|service| ServiceKey::new(alloc.namespace.as_str(), service.name.as_str()))
 }
 
-/// What a version of a job is called.
 pub(crate) fn version_key(job: &Job) -> VersionKey {
     VersionKey { job: job.key(), created: job.create_index, version: job.version }
 }
 
-/// The job that launched or dispatched it.
+/// Returns the key of the job that launched or dispatched `job`.
 pub(crate) fn parent_key(job: &Job) -> Option<JobKey> {
     (!job.parent_id.is_empty()).then(|| JobKey::new(job.namespace.as_str(), job.parent_id.as_str()))
 }

@@ -1,4 +1,4 @@
-//! What a snapshot answers about variables and the keys they are sealed with.
+//! Queries for variables and the root keys that encrypt them.
 
 use std::sync::Arc;
 
@@ -7,32 +7,32 @@ use stead_model::{KeyId, RootKey, RootKeyState, SealedVariable, VariableKey};
 use super::tables::State;
 
 impl State {
-    /// A root key.
+    /// Returns a root key by ID.
     pub fn root_key(&self, id: &KeyId) -> Option<&Arc<RootKey>> {
         self.root_keys.get(id)
     }
 
-    /// All root keys.
+    /// Returns all root keys.
     pub fn root_keys(&self) -> impl Iterator<Item = &Arc<RootKey>> {
         self.root_keys.values()
     }
 
-    /// The root key that seals.
+    /// Returns the root key that encrypts new data.
     pub fn active_root_key(&self) -> Option<&Arc<RootKey>> {
         self.root_keys().find(|key| key.state == RootKeyState::Active)
     }
 
-    /// A variable.
+    /// Returns a variable by namespace and path.
     pub fn variable(&self, key: &VariableKey) -> Option<&Arc<SealedVariable>> {
         self.variables.get(key)
     }
 
-    /// All variables, by namespace and path.
+    /// Returns all variables, sorted by namespace and path.
     pub fn variables(&self) -> impl Iterator<Item = &Arc<SealedVariable>> {
         self.variables.values()
     }
 
-    /// Variables of a namespace whose path begins with `prefix`.
+    /// Returns the variables of a namespace whose path starts with `prefix`.
     pub fn variables_by_prefix<'a>(
         &'a self,
         namespace: &'a str,
@@ -46,8 +46,8 @@ impl State {
             .map(|(_, variable)| variable)
     }
 
-    /// Whether a task that runs may have a token that was signed with a root key: it was placed while that was active, or
-    /// before.
+    /// Whether a running task may hold an identity token signed with `key`, because it was placed
+    /// before the key was deactivated.
     pub fn has_root_key_signed(&self, key: &RootKey) -> bool {
         self.allocs().any(|alloc| {
             !alloc.is_client_terminal()
@@ -58,7 +58,7 @@ impl State {
         })
     }
 
-    /// Whether something is sealed with a root key.
+    /// Whether any variable is encrypted with the key.
     pub fn is_root_key_used(&self, id: &KeyId) -> bool {
         self.variables().any(|variable| variable.sealed.key_id == *id)
     }

@@ -1,8 +1,8 @@
-//! ◇ The current snapshot, and who waits for it to change: blocking queries and the event stream.
+//! Publishes the current state snapshot, wakes blocking queries and feeds the event stream.
 //!
-//! A waiter says which topics it cares for; a change wakes the waiters of its topics and nobody else, and
-//! costs nothing where nobody waits. Being woken is a hint: the query is asked again, and the answer's own
-//! index decides.
+//! A waiter registers for topics. A change wakes only the waiters of its topics, and costs nothing
+//! if there are none. A wake-up is only a hint: the query runs again, and the index of its result
+//! decides.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,13 +16,13 @@ use super::event::{Change, Object, StateEvent};
 use super::key::{RowKey, Table};
 use super::tables::State;
 
-/// How many indexes with events are kept for subscribers that come late. Nomad's `event_buffer_size`.
+/// Number of event batches retained for late subscribers. Nomad's `event_buffer_size`.
 const KEPT_BATCHES: usize = 100;
 
-/// What a waiter can wait for.
+/// A set of rows that a waiter can watch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Topic {
-    /// Anything in a table.
+    /// Any row of a table.
     Table(Table),
     /// One row.
     Row(RowKey),
@@ -34,7 +34,7 @@ pub enum Topic {
     AllocsOfEval(EvalId),
     /// Allocations of a deployment.
     AllocsOfDeployment(DeploymentId),
-    /// Who offers a service, and how.
+    /// Registrations of a service.
     Service(ServiceKey),
 }
 
@@ -69,7 +69,7 @@ impl Topic {
     }
 }
 
-/// The current snapshot and those who wait. Cheap to clone; all clones are the same watch.
+/// The current snapshot and its waiters. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub struct Watch {
     inner: Arc<Inner>,
@@ -79,10 +79,10 @@ pub struct Watch {
 struct Inner {
     current: watch::Sender<Arc<State>>,
     waiters: Mutex<Waiters>,
-    /// The last batches; locked while one is sent, so that a new subscriber misses none and gets none twice.
+    /// Recent batches. Locked while sending, so that a new subscriber gets each batch exactly once.
     batches: Mutex<VecDeque<Arc<EventBatch>>>,
     sender: broadcast::Sender<Arc<EventBatch>>,
-    /// How often another state took the place of everything.
+    /// Number of times the whole state has been replaced.
     replaced: AtomicU64,
 }
 
@@ -94,22 +94,22 @@ struct Waiters {
     by_topic: HashMap<Topic, Vec<Waiter>>,
 }
 
-/// What one command told subscribers.
+/// The events of one command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EventBatch {
-    /// Where it stood in the log.
+    /// Raft index of the command.
     pub index: Index,
-    /// What it changed.
+    /// The events, one per published change.
     pub events: Vec<StateEvent>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What is behind these locks is whole after every statement, so a panic elsewhere spoils nothing.
+    // The guarded data is consistent after every statement, so poisoning can be ignored.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Watch {
-    /// A watch whose current snapshot is `state`.
+    /// Creates a watch with `state` as the current snapshot.
     pub fn new(state: Arc<State>) -> Self {
         let inner = Inner {
             current: watch::Sender::new(state),
@@ -121,18 +121,19 @@ impl Watch {
         Self { inner: Arc::new(inner) }
     }
 
-    /// The current snapshot.
+    /// Returns the current snapshot.
     pub fn state(&self) -> Arc<State> {
         Arc::clone(&self.inner.current.borrow())
     }
 
-    /// Follows every new snapshot. For the few loops that look at everything; others wait for topics.
+    /// Returns a receiver of every new snapshot. Intended for the few loops that depend on all
+    /// rows; others should wait for topics.
     pub fn follow(&self) -> watch::Receiver<Arc<State>> {
         self.inner.current.subscribe()
     }
 
-    /// Makes `state` the current snapshot, tells subscribers and wakes the waiters of what changed.
-    /// Only the raft room calls it.
+    /// Makes `state` the current snapshot, sends the events and wakes the waiters of the changed
+    /// rows. Called only by `raft`.
     pub fn publish<'a>(
         &self,
         state: Arc<State>,
@@ -147,7 +148,7 @@ impl Watch {
             if kept.len() > KEPT_BATCHES {
                 kept.pop_front();
             }
-            // Fails when nobody listens.
+            // Sending fails if there are no subscribers.
             let _listeners = self.inner.sender.send(batch).unwrap_or_default();
         }
         let waiters = lock(&self.inner.waiters);
@@ -163,8 +164,8 @@ impl Watch {
         }
     }
 
-    /// Makes `state` the current snapshot and wakes everybody: a snapshot of another server took the place
-    /// of all rows. Only the raft room calls it.
+    /// Replaces the whole state after a snapshot is installed, and wakes all waiters. Called only
+    /// by `raft`.
     pub fn replace(&self, state: Arc<State>) {
         self.inner.current.send_replace(state);
         self.inner.replaced.fetch_add(1, Ordering::Release);
@@ -174,12 +175,12 @@ impl Watch {
         }
     }
 
-    /// Asks `query` until the index it answers with is greater than `min_index`, at most for `timeout`; then
-    /// gives the last answer. It is asked again when something of `topics` changed.
+    /// Runs a blocking query. Re-runs `query` whenever one of `topics` changes, until its index
+    /// exceeds `min_index` or `timeout` elapses, and returns the last result.
     ///
-    /// The answer's index is that of what was asked for (the row, or the table when there is none), not the
-    /// state's. With `min_index` 0 it does not wait. Nor does it go on when another state took the place of everything:
-    /// what was waited for may never come there.
+    /// `query` must return the index of the queried data (the row, or the table if the row is
+    /// missing), not that of the state. A `min_index` of 0 returns immediately. The wait also ends
+    /// if the whole state is replaced, because the awaited index may never be reached.
     pub async fn block<T>(
         &self,
         topics: &[Topic],
@@ -205,13 +206,14 @@ impl Watch {
             tokio::select! {
                 biased;
                 () = &mut deadline => return (state, index, answer),
-                // A wake-up that is dropped here was not needed: the query has been answered.
+                // Cancellation may drop a wake-up, which is harmless because the query then
+                // returns.
                 () = waiting.changed() => {}
             }
         }
     }
 
-    /// Registers for `topics` until the result is dropped.
+    /// Registers for `topics` until the guard is dropped.
     pub fn wait_for(&self, topics: &[Topic]) -> Waiting {
         let notify = Arc::new(Notify::new());
         let mut waiters = lock(&self.inner.waiters);
@@ -225,8 +227,8 @@ impl Watch {
         Waiting { id, topics: topics.to_vec(), notify, inner: Arc::clone(&self.inner) }
     }
 
-    /// Subscribes to events after `index`, as far back as they are kept; 0 begins with the oldest kept,
-    /// `None` with the next.
+    /// Subscribes to events from `index` on, as far back as they are retained. 0 starts at the
+    /// oldest retained batch, and `None` at the next new one.
     pub fn subscribe(&self, index: Option<Index>) -> Subscription {
         let batches = lock(&self.inner.batches);
         let backlog = match index {
@@ -239,7 +241,7 @@ impl Watch {
     }
 }
 
-/// A registration for topics; ends when it is dropped.
+/// A registration for topics, removed on drop.
 #[derive(Debug)]
 pub struct Waiting {
     id: u64,
@@ -249,8 +251,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Returns when something changed since the registration or the last return. May be dropped and asked
-    /// again: nothing is lost.
+    /// Waits for a change since the registration or the previous call. Cancel-safe.
     pub async fn changed(&self) {
         self.notify.notified().await;
     }
@@ -270,26 +271,26 @@ impl Drop for Waiting {
     }
 }
 
-/// Events, first those that were kept, then each as it happens.
+/// A stream of event batches: the retained backlog first, then live ones.
 #[derive(Debug)]
 pub struct Subscription {
     backlog: VecDeque<Arc<EventBatch>>,
     receiver: broadcast::Receiver<Arc<EventBatch>>,
 }
 
-/// Why a subscription ended.
+/// Reason a subscription ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SubscriptionEnd {
-    /// It was read too slowly and missed events.
+    /// The subscriber fell behind and missed events.
     #[error("the subscriber was too slow and missed events")]
     Lagged,
-    /// The server stops.
-    #[error("the server stops")]
+    /// The server is shutting down.
+    #[error("the server is shutting down")]
     Closed,
 }
 
 impl Subscription {
-    /// The next batch. May be dropped and asked again: nothing is lost.
+    /// Returns the next batch. Cancel-safe.
     pub async fn next(&mut self) -> Result<Arc<EventBatch>, SubscriptionEnd> {
         if let Some(batch) = self.backlog.pop_front() {
             return Ok(batch);
@@ -308,7 +309,7 @@ mod tests {
     use super::*;
     use crate::{Command, Intent, apply};
 
-    /// Applies and publishes, as the raft room does.
+    /// Applies and publishes a node registration, as `raft` would.
     fn register(watch: &Watch, id: &str) {
         let mut state = State::clone(&watch.state());
         let node = Node { id: id.into(), ..Node::default() };
@@ -356,7 +357,7 @@ mod tests {
         register(&watch, "two");
         two.changed().await;
         let soon = tokio::time::timeout(Duration::from_millis(1), one.changed()).await;
-        assert!(soon.is_err(), "woken by another's row");
+        assert!(soon.is_err(), "woken by a change to another row");
     }
 
     #[tokio::test]

@@ -1,13 +1,15 @@
-//! ◆ Where a server is, as people write it.
+//! Normalizes server addresses from configuration files and flags.
+//! Pure: no I/O, clock or randomness.
 
 use std::net::IpAddr;
 
-/// The port at which servers answer other agents.
+/// Default RPC port.
 const RPC: u16 = 4647;
-/// That of Nomad's gossip, which people know as the one to join at. There is none here, and who joins is answered at the other.
+/// Nomad's gossip port, which operators are used to joining. stead has no gossip, so it maps to the
+/// RPC port.
 const GOSSIP: &str = "4648";
 
-/// `host:port` of the server that is named by its address, with a port or without.
+/// Returns the RPC `host:port` for a server address with an optional port.
 pub fn of_server(text: &str) -> String {
     if text.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6()) {
         return format!("[{text}]:{RPC}");

@@ -1,33 +1,34 @@
-//! ◇ The only reader of the clocks. Decisions get the time as an argument.
+//! The only module that reads clocks. Pure code takes the time as an argument.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use nix::time::ClockId;
 
-/// Wall-clock time in nanoseconds since the Unix epoch.
-#[expect(clippy::disallowed_methods, reason = "this is the one place that reads the wall clock")]
+/// Returns the wall-clock time in nanoseconds since the Unix epoch.
+#[expect(clippy::disallowed_methods, reason = "only this function may read the wall clock")]
 pub fn unix_nanos() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Monotonic time, for deadlines and measurements inside one process.
+/// Returns the monotonic time, for deadlines and measurements within one process.
 #[expect(
     clippy::disallowed_methods,
-    reason = "this is the one place that reads the monotonic clock"
+    reason = "only this function may read the monotonic clock"
 )]
 pub fn monotonic() -> Instant {
     Instant::now()
 }
 
-/// The same clock as all processes of this boot read it, for a deadline that another one keeps.
+/// Returns the raw `CLOCK_MONOTONIC` value, which is comparable across processes of one boot.
 pub fn uptime() -> Duration {
-    // Every Linux has that clock.
+    // This clock exists on every Linux.
     ClockId::CLOCK_MONOTONIC.now().map(Duration::from).unwrap_or_default()
 }
 
-/// What [`unix_nanos`] would be had nobody set the clock since this process first asked.
+/// Returns Unix nanoseconds that advance with the monotonic clock from the first call, and so
+/// ignore later wall clock changes.
 pub fn steady_nanos() -> i64 {
     static FIRST: LazyLock<Reading> = LazyLock::new(Reading::now);
     let Reading { wall, steady } = *FIRST;
@@ -35,7 +36,7 @@ pub fn steady_nanos() -> i64 {
     wall.saturating_add(i64::try_from(passed).unwrap_or(i64::MAX))
 }
 
-/// Both clocks at a moment: the one that people and time servers set, and the one that only goes on.
+/// Simultaneous reading of the wall clock and the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading {
     wall: i64,
@@ -43,13 +44,13 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// As they are.
+    /// Reads both clocks.
     pub fn now() -> Self {
         Self { wall: unix_nanos(), steady: monotonic() }
     }
 
-    /// By how many seconds the first was set forward since `earlier`, or back. A machine that slept seems to have been set forward,
-    /// too.
+    /// Returns the wall clock jump since `earlier`, in seconds; negative if it was set back. A
+    /// suspend looks like a forward jump.
     pub fn set_since(self, earlier: Self) -> i64 {
         let passed = self.steady.saturating_duration_since(earlier.steady).as_nanos();
         let passed = i64::try_from(passed).unwrap_or(i64::MAX);

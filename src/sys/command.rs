@@ -1,10 +1,11 @@
-//! ◇ The only place that runs other programs, so that none inherits what it should not.
+//! The only module that builds subprocess commands, so that no child inherits the agent's
+//! environment or stdin.
 
 use std::ffi::OsStr;
 use std::process::{Command, Stdio};
 
-/// A command with no stdin and an environment of `PATH` only.
-#[expect(clippy::disallowed_methods, reason = "this is the one place that makes commands")]
+/// Returns a command with a null stdin and only `PATH` in its environment.
+#[expect(clippy::disallowed_methods, reason = "only this function may create a Command")]
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.stdin(Stdio::null()).env_clear();

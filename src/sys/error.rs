@@ -1,35 +1,36 @@
-//! ◇ What kind of error something is, and an error with all its causes on one line.
+//! Error classes, and formatting of errors with their causes.
 
 use std::error::Error;
 use std::fmt::Write as _;
 
-/// What an error means to the one who asked. HTTP statuses and exit codes follow from it, in one place each.
+/// Class of an error, from which the HTTP status and the exit code are derived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// The input is wrong; asking again will not help.
+    /// The input is invalid; a retry will not help.
     Invalid,
-    /// The thing that was named does not exist.
+    /// The named object does not exist.
     NotFound,
-    /// The thing is in another state than the request assumed.
+    /// The object is not in the state that the request assumed.
     Conflict,
-    /// The asker may not do this.
+    /// The caller is not authorized.
     Denied,
-    /// Asking again later may help; nothing is broken.
+    /// Temporary overload; a retry may succeed.
     Busy,
-    /// Something this depends on is away.
+    /// A dependency is unreachable.
     Unavailable,
-    /// Ours.
+    /// An internal failure.
     Internal,
 }
 
-/// Several errors as one text. Nomad: in the form of its `multierror`.
+/// Formats several errors in the layout of Go's `multierror`, as Nomad does.
 pub fn several(errors: &[String]) -> String {
     let noun = if errors.len() == 1 { "error" } else { "errors" };
     let lines: Vec<String> = errors.iter().map(|error| format!("\t* {error}\n")).collect();
     format!("{} {noun} occurred:\n{}\n", errors.len(), lines.concat())
 }
 
-/// The error and its causes, outermost first, joined by `: `. An adjacent repetition is printed once.
+/// Formats an error and its causes, outermost first, joined by `: `. Adjacent duplicates are
+/// printed once.
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut last = text.clone();
@@ -37,7 +38,7 @@ pub fn chain(error: &(dyn Error + 'static)) -> String {
     while let Some(error) = cause {
         let next = error.to_string();
         if next != last {
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             write!(text, ": {next}").unwrap_or_default();
         }
         last = next;

@@ -1,4 +1,4 @@
-//! ◇ Files: atomic replacement, and opening what somebody hostile may have prepared.
+//! File system helpers: atomic writes, lock files, and opening paths that untrusted code controls.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -10,16 +10,16 @@ use std::path::{Component, Path, PathBuf};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::{Mode, SFlag, fstat, mkdirat};
 
-/// A user and a group, by number.
+/// Numeric user and group IDs.
 pub type Owner = (u32, u32);
 
-/// Makes the file at `path` and holds it, with this process's id in it, until what is returned is dropped; none while another
-/// process holds it.
+/// Creates and locks the file at `path`, and writes this process's ID to it. The lock lasts until
+/// the file is dropped. Returns `None` if another process holds it.
 pub fn hold(path: &Path) -> io::Result<Option<File>> {
     let mut file = File::options().create(true).truncate(false).write(true).open(path)?;
     match file.try_lock() {
         Ok(()) => {
-            // For people only; a full disk keeps nobody from starting.
+            // The PID is only informational, so a full disk must not prevent startup.
             let noted = file.set_len(0).and_then(|()| write!(file, "{}", std::process::id()));
             noted.unwrap_or_default();
             Ok(Some(file))
@@ -29,8 +29,8 @@ pub fn hold(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Replaces `path` by `bytes` with the given mode: readers see the old or the new file, never a part, and
-/// after a power cut one of the two is there. The directory must exist.
+/// Atomically replaces `path` with `bytes` and the given mode. Readers see either the old or the
+/// new content, also after a power loss. The directory must exist.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let name = path.file_name().ok_or_else(|| io::Error::other("path has no file name"))?;
     let mut temporary = name.to_os_string();
@@ -39,7 +39,7 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let written =
         write_synced(&temporary, bytes, mode).and_then(|()| std::fs::rename(&temporary, path));
     if written.is_err() {
-        // The name is ours alone; what is left of a failed attempt is of no use to anybody.
+        // The temporary name is unique to this process, so it is safe to remove.
         std::fs::remove_file(&temporary).unwrap_or_default();
     }
     written?;
@@ -49,8 +49,8 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     }
 }
 
-/// Removes the file at `path`, and what is left of every [`write_atomic`] of it whose process was killed. That the file is not there is
-/// no error.
+/// Removes the file at `path` and any temporary files left by an interrupted [`write_atomic`]. A
+/// missing file is not an error.
 pub fn remove_written(path: &Path) -> io::Result<()> {
     if let (Some(dir), Some(name)) = (path.parent(), path.file_name()) {
         let unfinished = [name.as_encoded_bytes(), b"."].concat();
@@ -75,24 +75,27 @@ fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Fills the write-ahead log of the SQLite database at `path` with zeros up to `length`; they end it as the end of the file would.
-/// Where a file grows, the file system has to commit that too, and a sync takes twice as long; and this much can still be written
-/// when the disk is full.
+/// Pads the write-ahead log of the SQLite database at `path` with zeros up to `length` bytes.
+/// SQLite treats the zeros as the end of the log.
+///
+/// Growing a file needs a metadata commit, which doubles the sync time. The preallocated space also
+/// stays writable when the disk is full.
 pub fn stretch_wal(path: &Path, length: u64) -> io::Result<()> {
     let mut wal = path.as_os_str().to_owned();
     wal.push("-wal");
     let mut wal = OpenOptions::new().append(true).open(wal)?;
     let missing = length.saturating_sub(wal.metadata()?.len());
     let missing = usize::try_from(missing).map_err(io::Error::other)?;
-    // Not `io::repeat`, which fills its buffer anew for each write, byte by byte.
+    // `io::repeat` would refill its buffer byte by byte for each write.
     let zeros = vec![0; 64 << 10];
     let mut parts = (0..missing).step_by(zeros.len());
     parts.try_for_each(|done| wal.write_all(&zeros[..zeros.len().min(missing - done)]))
 }
 
-/// Bytes that may still be written where `path` is, none at all on a disk that takes no writes; nothing when that cannot be found out.
+/// Returns the bytes available on the file system of `path`: 0 if it is read-only, and `None` if
+/// unknown.
 pub fn room(path: &Path) -> Option<u64> {
-    // Some file systems do not know how large they are.
+    // Some file systems report a size of zero.
     let stat = nix::sys::statvfs::statvfs(path).ok().filter(|stat| stat.blocks() > 0)?;
     if stat.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY) {
         return Some(0);
@@ -100,7 +103,7 @@ pub fn room(path: &Path) -> Option<u64> {
     Some(stat.blocks_available().saturating_mul(stat.fragment_size()))
 }
 
-/// A file in `dir` that nobody else can find, and that is gone when it is closed.
+/// Creates an unlinked temporary file in `dir`, which is freed when closed.
 pub fn unnamed(dir: &Path) -> io::Result<File> {
     let path = dir.join(format!(".{:016x}.tmp", super::ids::random_u64()));
     let mut options = OpenOptions::new();
@@ -109,8 +112,8 @@ pub fn unnamed(dir: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Opens `path` below `root` as if `root` were `/`: symbolic links and `..` cannot lead out of it, and magic
-/// links of /proc are refused (openat2(2), `RESOLVE_IN_ROOT`). For paths that a task can write.
+/// Opens `path` as if `root` were `/` (`RESOLVE_IN_ROOT` of openat2(2)). Symlinks and `..` cannot
+/// escape, and magic links in `/proc` are rejected. Use it for paths that a task can write.
 pub fn open_in_root(root: impl AsFd, path: &Path, flags: OFlag, mode: Mode) -> io::Result<OwnedFd> {
     open_resolved(
         root,
@@ -121,7 +124,8 @@ pub fn open_in_root(root: impl AsFd, path: &Path, flags: OFlag, mode: Mode) -> i
     )
 }
 
-/// Opens `path` below `root` and fails when any part of it would lead out (openat2(2), `RESOLVE_BENEATH`).
+/// Opens `path` below `root`, and fails if any component would escape (`RESOLVE_BENEATH` of
+/// openat2(2)).
 pub fn open_beneath(root: impl AsFd, path: &Path, flags: OFlag, mode: Mode) -> io::Result<OwnedFd> {
     open_resolved(
         root,
@@ -132,34 +136,35 @@ pub fn open_beneath(root: impl AsFd, path: &Path, flags: OFlag, mode: Mode) -> i
     )
 }
 
-/// Opens what was found with `O_PATH`, if it is a regular file. To open a device may be to use it: a watchdog starts, and then ends
-/// the machine.
+/// Reopens an `O_PATH` descriptor if it refers to a regular file. Opening a device can have side
+/// effects: a watchdog would start and later reboot the host.
 pub fn open_found(found: impl AsFd, flags: OFlag) -> io::Result<OwnedFd> {
     if SFlag::from_bits_truncate(fstat(&found)?.st_mode) & SFlag::S_IFMT != SFlag::S_IFREG {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a file"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
     }
     let path = format!("/proc/self/fd/{}", found.as_fd().as_raw_fd());
     Ok(nix::fcntl::open(path.as_str(), flags | OFlag::O_CLOEXEC, Mode::empty())?)
 }
 
-/// An error of [`open_beneath`] in words for people: the kernel's say something of devices.
+/// Replaces the misleading `EXDEV` message from [`open_beneath`], which mentions devices, with a
+/// clear one.
 pub fn explained(error: io::Error) -> io::Error {
     match error.raw_os_error() {
-        Some(libc::EXDEV) => io::Error::other("it leads out of the task's directory"),
+        Some(libc::EXDEV) => io::Error::other("path escapes the task's directory"),
         _ => error,
     }
 }
 
-/// What becomes of a path that would lead out of its directory.
+/// Treatment of a path that would escape its root directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resolve {
-    /// It is refused.
+    /// Reject the path.
     Beneath,
-    /// The directory is `/` to it.
+    /// Resolve the path as if the directory were `/`.
     InRoot,
 }
 
-/// Makes a directory and its parents below `root`, without being led out of it.
+/// Creates a directory and its parents below `root`, without escaping it.
 pub fn make_dirs(root: BorrowedFd<'_>, path: &Path, resolve: Resolve) -> io::Result<()> {
     let walk = |path: &Path| {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY;
@@ -184,7 +189,8 @@ pub fn make_dirs(root: BorrowedFd<'_>, path: &Path, resolve: Resolve) -> io::Res
     Ok(())
 }
 
-/// A socket in a directory whose path may be longer than the addresses of sockets are: bound through its descriptor.
+/// Binds a Unix socket in `dir` through its descriptor, because the directory's path may exceed the
+/// length limit of socket addresses.
 pub fn listen_in(dir: impl AsFd, name: &str) -> io::Result<UnixListener> {
     UnixListener::bind(format!("/proc/self/fd/{}/{name}", dir.as_fd().as_raw_fd()))
 }
@@ -199,7 +205,7 @@ fn open_resolved(
     let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).mode(mode).resolve(resolve);
     loop {
         match openat2(root.as_fd(), path, how) {
-            // The kernel asks to try again when a rename raced with the walk.
+            // `EAGAIN` means that a rename raced with the path lookup.
             Err(nix::errno::Errno::EAGAIN | nix::errno::Errno::EINTR) => {}
             Ok(fd) => return Ok(fd),
             Err(errno) => return Err(errno.into()),
@@ -235,7 +241,7 @@ mod tests {
             open_found(found, OFlag::O_RDONLY)
         };
         assert_eq!(io::read_to_string(File::from(open("file").unwrap())).unwrap(), "text");
-        assert_eq!(open("pipe").unwrap_err().to_string(), "it is not a file");
+        assert_eq!(open("pipe").unwrap_err().to_string(), "not a regular file");
     }
 
     #[test]

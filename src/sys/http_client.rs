@@ -1,4 +1,4 @@
-//! ◇ The client for what is out on the web, where the node's owner may have a proxy and certificates of their own.
+//! Outbound HTTP client, with the proxy and CA certificates that the operator configured.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,68 +13,67 @@ use super::error;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
-/// How often an address may lead to another.
 const REDIRECTS: u32 = 10;
 
-/// The way to the web. The default: no proxy, and the machine's certificates. Proxy variables of the agent's environment are
-/// ignored.
+/// Proxy and TLS settings for outbound requests. The default is no proxy and the system's CA
+/// certificates. Proxy variables in the agent's environment are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Way {
-    /// Files of PEM certificates trusted besides the machine's.
+    /// PEM files with CA certificates to trust in addition to the system's.
     pub ca_certificates: Vec<PathBuf>,
-    /// URL of the proxy.
+    /// Proxy URL.
     pub proxy: Option<String>,
-    /// Hosts reached without it, separated by commas.
+    /// Comma-separated hosts that bypass the proxy.
     pub no_proxy: Option<String>,
 }
 
-/// Who is believed to be who they say.
+/// Verification of server certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trusted {
-    /// Whom a trusted certificate names.
+    /// Require a certificate from a trusted CA.
     Certified,
-    /// Anybody.
+    /// Accept any certificate.
     Anybody,
 }
 
-/// Why there is no client.
+/// Failure to build an HTTP client.
 #[derive(Debug, thiserror::Error)]
 pub enum WayError {
-    /// A certificate cannot be read.
-    #[error("cannot read `{}`", path.display())]
+    /// A CA certificate file cannot be read.
+    #[error("failed to read `{}`", path.display())]
     File {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Why.
+        /// Underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// A certificate or the proxy is none.
-    #[error("cannot set up TLS or the proxy")]
+    /// A certificate or the proxy URL is invalid.
+    #[error("failed to configure TLS or the proxy")]
     Client(#[source] reqwest::Error),
-    /// Whoever was to make it ended.
-    #[error("the client for the web was not made: {0}")]
+    /// The blocking task that builds the client panicked or was cancelled.
+    #[error("failed to build the HTTP client: {0}")]
     Ended(String),
 }
 
-/// Why nothing, or not all, was fetched.
+/// Failure of a download.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// There is no client.
+    /// The client could not be built.
     #[error(transparent)]
     Way(#[from] WayError),
-    /// No answer, or only a part of one.
+    /// The request failed, or the response was cut off.
     #[error("{0}")]
     Unreachable(String),
-    /// An answer that is no success.
-    #[error("the server answered {0}")]
+    /// The response has an error status.
+    #[error("the server responded with {0}")]
     Refused(StatusCode),
-    /// More than was allowed.
-    #[error("it is longer than {0} bytes")]
+    /// The body exceeds the size limit.
+    #[error("the response is longer than {0} bytes")]
     TooLong(u64),
 }
 
-/// What comes from the web, piece by piece.
+/// Streamed response body with a size limit.
 #[derive(Debug)]
 pub struct Fetched {
     response: Response,
@@ -83,7 +82,8 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// Asks for `url`, which may have `most` bytes. Follows where it leads; `client` must not.
+    /// Sends a GET request and limits the body to `max_bytes`. Follows redirects itself, so
+    /// `client` must have them disabled.
     pub async fn ask(
         client: &Client,
         url: Url,
@@ -98,7 +98,7 @@ impl Fetched {
             let elsewhere = elsewhere.filter(|_| response.status().is_redirection());
             if let Some(next) = elsewhere.and_then(|to| url.join(to).ok()) {
                 if next.origin() != url.origin() {
-                    // What they say may be a secret of the first host.
+                    // The headers may hold credentials for the original host.
                     headers.clear();
                 }
                 url = next;
@@ -108,10 +108,10 @@ impl Fetched {
                 return Err(FetchError::Refused(response.status()));
             }
         }
-        Err(FetchError::Unreachable(format!("it leads elsewhere more than {REDIRECTS} times")))
+        Err(FetchError::Unreachable(format!("stopped after {REDIRECTS} redirects")))
     }
 
-    /// The next piece; none at the end.
+    /// Returns the next chunk, or `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>, FetchError> {
         let chunk = self.response.chunk().await.map_err(broken)?;
         let length = chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
@@ -121,22 +121,22 @@ impl Fetched {
 }
 
 fn broken(error: reqwest::Error) -> FetchError {
-    // A URL may have a password in it.
+    // The URL may contain a password.
     FetchError::Unreachable(error::chain(&error.without_url()))
 }
 
 impl Way {
-    /// Reads certificates, for about a tenth of a second, where that is nobody's loss.
+    /// Builds a client. Loading certificates takes about 100 ms, so it runs on the blocking pool.
     pub async fn client(&self, trusted: Trusted, follows: Policy) -> Result<Client, WayError> {
         let way = self.clone();
         let made = tokio::task::spawn_blocking(move || way.build(trusted, follows)).await;
         made.unwrap_or_else(|error| Err(WayError::Ended(error.to_string())))
     }
 
-    /// What is at `url`, if it is no longer than `most` bytes.
+    /// Downloads `url` into memory, and fails if it exceeds `max_bytes`.
     pub async fn small_file(&self, url: &str, most: usize) -> Result<Vec<u8>, FetchError> {
         let client = self.client(Trusted::Certified, Policy::none()).await?;
-        let url = url.parse().map_err(|_| FetchError::Unreachable("this is no URL".to_owned()))?;
+        let url = url.parse().map_err(|_| FetchError::Unreachable("invalid URL".to_owned()))?;
         let most = u64::try_from(most).unwrap_or(u64::MAX);
         let mut fetched = Fetched::ask(&client, url, HeaderMap::new(), most).await?;
         let mut bytes = Vec::new();
@@ -147,7 +147,7 @@ impl Way {
     }
 
     fn build(&self, trusted: Trusted, follows: Policy) -> Result<Client, WayError> {
-        // Fails when a provider is installed already, which is as good.
+        // An error means that a provider is already installed, which is fine.
         rustls::crypto::ring::default_provider().install_default().unwrap_or_default();
         let mut extra = Vec::new();
         for path in &self.ca_certificates {

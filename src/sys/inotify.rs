@@ -1,4 +1,4 @@
-//! ◇ Waiting until files change: inotify(7), never polling.
+//! File change notification with inotify(7).
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
@@ -8,7 +8,8 @@ pub use nix::sys::inotify::{AddWatchFlags as Wanted, WatchDescriptor as Watched}
 use nix::sys::inotify::{InitFlags, Inotify};
 use tokio::io::unix::AsyncFd;
 
-/// Watches files and directories. What it saw only says: look again.
+/// Watches files and directories. Events carry no details: after one, the caller re-reads the
+/// files.
 #[derive(Debug)]
 pub struct Watch(AsyncFd<Queue>);
 
@@ -22,31 +23,32 @@ impl AsRawFd for Queue {
 }
 
 impl Watch {
-    /// Watches nothing yet.
+    /// Creates a watcher with no watches.
     pub fn new() -> io::Result<Self> {
         let queue = Queue(Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?);
         #[expect(
             deprecated,
-            reason = "the other way is unsafe; this descriptor lives as long as its owner"
+            reason = "the replacement is unsafe; this descriptor lives as long as its owner"
         )]
         AsyncFd::new(queue).map(Self)
     }
 
-    /// Watches what was opened, whatever its name leads to by now. The same again is the same watch.
+    /// Watches an open file, regardless of later renames. Adding the same file again returns the
+    /// same watch.
     pub fn add(&self, opened: impl AsFd, wanted: Wanted) -> io::Result<Watched> {
         let path = format!("/proc/self/fd/{}", opened.as_fd().as_raw_fd());
         Ok(self.0.get_ref().0.add_watch(path.as_str(), wanted)?)
     }
 
-    /// Does not watch it any more. What was deleted is not watched anyway.
+    /// Removes a watch. The kernel has already removed the watch of a deleted file.
     pub fn remove(&self, watched: Watched) {
         self.0.get_ref().0.rm_watch(watched).unwrap_or_default();
     }
 
-    /// Completes when something was seen since it last did. May be dropped.
+    /// Completes when an event has arrived since the last call. Cancellation-safe.
     pub async fn changed(&self) -> io::Result<()> {
         let mut ready = self.0.readable().await?;
-        // Before the queue is read: what comes meanwhile makes it ready again.
+        // Clear readiness before reading, so that an event arriving in between sets it again.
         ready.clear_ready();
         match self.0.get_ref().0.read_events() {
             Ok(_) | Err(Errno::EAGAIN) => Ok(()),

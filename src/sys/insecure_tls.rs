@@ -1,4 +1,4 @@
-//! TLS without asking who the other side is.
+//! TLS without server authentication.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 
-/// Believes anybody. For those who were told to: a check of one's own server says whether it answers, not who it is.
+/// Certificate verifier that accepts any server certificate. Only for explicit opt-outs, such as a
+/// health check that tests availability and not identity.
 #[derive(Debug)]
 pub struct Anybody(pub Arc<CryptoProvider>);
 

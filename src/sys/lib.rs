@@ -1,18 +1,20 @@
-//! ◇ What touches the machine and has no room of its own.
+//! Operating system wrappers shared by the other crates.
 //!
-//! - [`clock`]: the only reader of the clocks.
-//! - [`tasks`]: the only spawner; every task has a name, an owner and a way to stop.
-//! - [`command`]: the only place that runs other programs.
-//! - [`fs`]: atomic writes, and opening paths that somebody hostile may control.
-//! - [`ids`]: fresh random identifiers.
-//! - [`open_files`]: how many files a process has open, and may have.
-//! - [`report`]: kinds of errors, and an error with its causes on one line.
-//! - [`tar`]: what is in an archive, however hostile it is.
-//! - [`tree`]: removing directories, whatever a task has made in them.
-//! - [`watch`]: waiting until files change.
-//! - [`web`]: the client for what is out there.
+//! - `address`: server address parsing.
+//! - `clock`: the only code that reads clocks.
+//! - `command`: the only code that builds subprocess commands.
+//! - `error`: error classes and cause chain formatting.
+//! - `fs`: atomic writes, and opening untrusted paths.
+//! - `http_client`: the outbound HTTP client.
+//! - `ids`: random identifiers.
+//! - `inotify`: file change notification.
+//! - `insecure_tls`: a TLS verifier that accepts any certificate.
+//! - `open_files`: file descriptor counts and limits.
+//! - `remove_tree`: recursive removal of untrusted directory trees.
+//! - `tasks`: the only code that spawns async tasks; each has a name, an owner and a cancellation
+//!   token.
 //!
-//! It imports no other room, so every ◇ room may use it.
+//! This crate depends on no other crate of the workspace.
 
 pub mod address;
 pub mod clock;

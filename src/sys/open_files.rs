@@ -1,4 +1,4 @@
-//! ◇ How many files a process has open, and how many it may have. Sockets and pipes are files, too.
+//! File descriptor counts and limits of a process.
 
 use std::fs::File;
 use std::io;
@@ -6,24 +6,24 @@ use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// The open files of a process.
+/// Descriptor usage of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenFiles {
-    /// How many there are.
+    /// Number of open descriptors.
     pub count: u64,
-    /// How many there may be.
+    /// Soft limit on open descriptors.
     pub most: u64,
 }
 
 impl OpenFiles {
-    /// Those of this process. Works also when it can open no more.
+    /// Returns the usage of this process. Works even when no descriptor is free.
     pub fn own() -> io::Result<Self> {
         let (most, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
         let count = count(Path::new("/proc/self/fd"));
         Ok(Self { count: count.unwrap_or(most), most })
     }
 
-    /// Those of another.
+    /// Returns the usage of process `pid`.
     pub fn of(pid: i32) -> io::Result<Self> {
         let limits = std::fs::read_to_string(format!("/proc/{pid}/limits"))?;
         let count = count(Path::new(&format!("/proc/{pid}/fd")))?;
@@ -31,34 +31,35 @@ impl OpenFiles {
         Ok(Self { count, most })
     }
 
-    /// Whether hardly any are left.
+    /// Returns whether at most 1/16 of the limit is left.
     pub fn is_short(self) -> bool {
         self.count >= self.most - self.most / 16
     }
 }
 
-/// Whether this process, or the machine, may open no more files for now.
+/// Returns whether `error` means that the process or the system is out of descriptors.
 pub fn lacks_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
-/// A descriptor that is held only to be given up when there is no other.
+/// A descriptor held in reserve, to be released when the limit is reached.
 #[derive(Debug, Default)]
 pub struct Spare(Option<File>);
 
 impl Spare {
-    /// Gets hold of one, unless it has one or none is to be had.
+    /// Acquires the reserve descriptor if it is not held and one is available.
     pub fn renew(&mut self) {
         self.0 = self.0.take().or_else(|| File::open("/dev/null").ok());
     }
 
-    /// Gives it up. Returns whether there was one.
+    /// Releases the reserve descriptor, and returns whether it was held.
     pub fn spend(&mut self) -> bool {
         self.0.take().is_some()
     }
 }
 
-/// Since Linux 6.2 the directory's size is their number, and nothing has to be opened to learn it.
+/// Counts the entries of an `fd` directory. Since Linux 6.2 its size is the count, so no descriptor
+/// is needed.
 fn count(dir: &Path) -> io::Result<u64> {
     match std::fs::metadata(dir)?.len() {
         0 => Ok(std::fs::read_dir(dir)?.count() as u64),
@@ -66,13 +67,14 @@ fn count(dir: &Path) -> io::Result<u64> {
     }
 }
 
-/// ◆ The soft limit in `proc_pid_limits(5)`.
+/// Parses the soft limit from the text of `proc_pid_limits(5)`.
 fn most(limits: &str) -> Option<u64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// Lets this process open as many files as it may, and says how many. A shell gives 1,024, which a few hundred tasks need.
+/// Raises the soft descriptor limit to the hard limit and returns it. A few hundred tasks exhaust
+/// the usual default of 1,024.
 pub fn raise_limit() -> io::Result<u64> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;

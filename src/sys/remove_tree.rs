@@ -1,8 +1,8 @@
-//! ◇ Removes trees that somebody hostile has built: of any depth and width, with a fixed number of descriptors, little
-//! memory and no recursion into them.
+//! Removes untrusted directory trees of any depth and width, with a fixed number of descriptors,
+//! little memory and bounded recursion.
 //!
-//! Directories are moved up to where the removal began and emptied there in turn, so that nothing is ever opened but what
-//! lies directly below a directory of ours.
+//! Nested directories are moved up to the root of the removal and emptied there in turn, so only
+//! direct children of that root are ever opened.
 
 use std::ffi::CStr;
 use std::io;
@@ -15,8 +15,8 @@ use nix::fcntl::{OFlag, open, openat, renameat};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
-/// Removes the directory `path` with everything in it, except for what is mounted there: that is an error. One that is
-/// not there is removed already.
+/// Removes the directory `path` and its content. A mount point inside it is an error; a missing
+/// directory is not.
 pub fn remove(path: &Path) -> io::Result<()> {
     let top = match open(path, directory_flags(), Mode::empty()) {
         Err(Errno::ENOENT) => return Ok(()),
@@ -34,7 +34,8 @@ fn directory_flags() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC
 }
 
-/// Removes the directory `name` of `parent`. What is in its directories goes to the first of `tops` that takes it.
+/// Removes the directory `name` in `parent`. Its non-empty subdirectories move to the first of
+/// `tops` that accepts them.
 fn dissolve(
     parent: BorrowedFd<'_>,
     name: &CStr,
@@ -44,12 +45,12 @@ fn dissolve(
     let inside = openat(parent, name, directory_flags(), Mode::empty())?;
     let inside = inside.as_fd();
     while sweep(inside, |child| match (move_up(inside, child, tops, moved), tops) {
-        // A subvolume of btrfs begins here, which tasks can make. Its directories can be moved within it only, other
-        // subvolumes anywhere: so this goes no deeper than here.
+        // This is a btrfs subvolume, which tasks can create. Its directories can move only within
+        // it, while nested subvolumes can move anywhere, so the recursion stops at this level.
         (Err(Errno::EXDEV), [top]) => dissolve(inside, child, &[*top, inside], moved),
         (done, _) => Ok(done?),
     })? {
-        // Mostly one sweep was enough, and to try costs less than to look.
+        // One sweep usually suffices, and trying `rmdir` is cheaper than listing again.
         if is_removed(parent, name)? {
             return Ok(());
         }
@@ -68,7 +69,7 @@ fn move_up(
         done = loop {
             *moved += 1;
             match renameat(from, name, top, format!(".moved-{moved}").as_str()) {
-                // The name is taken, by the tree's own doing: the next number is as good.
+                // The tree already contains this name, so try the next number.
                 Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR | Errno::EISDIR) => {}
                 done => break done,
             }
@@ -80,8 +81,8 @@ fn move_up(
     done
 }
 
-/// Removes what is in a directory, but for directories that are not empty: those are given to `full`. Whether there was
-/// anything; there may be more.
+/// Removes the entries of a directory, and passes non-empty subdirectories to `on_non_empty`.
+/// Returns whether any entry was found, in which case more may remain.
 fn sweep(
     directory: BorrowedFd<'_>,
     mut full: impl FnMut(&CStr) -> io::Result<()>,
@@ -103,7 +104,7 @@ fn sweep(
     Ok(found)
 }
 
-/// Whether `name` is gone; false when it is a directory.
+/// Unlinks `name`. Returns false if it is a directory.
 fn is_unlinked(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
     match unlinkat(parent, name, UnlinkatFlags::NoRemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => Ok(true),
@@ -112,7 +113,7 @@ fn is_unlinked(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
     }
 }
 
-/// Whether the directory `name` is gone; false when something is in it.
+/// Removes the directory `name`. Returns false if it is not empty.
 fn is_removed(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<bool> {
     match unlinkat(parent, name, UnlinkatFlags::RemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => Ok(true),

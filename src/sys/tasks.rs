@@ -1,5 +1,7 @@
-//! ◇ The only spawner. A [`Tasks`] owns what it spawned: each task has a name, is told to stop by one
-//! token, is awaited, and what happens when it ends by itself is said where it is spawned.
+//! The Tokio runtimes, and the only module that spawns async tasks.
+//!
+//! A `TaskSet` owns the tasks that it spawns: each has a name, watches one cancellation token, and
+//! is awaited on shutdown. These are not Nomad tasks.
 
 use std::io;
 use std::pin::Pin;
@@ -12,11 +14,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
-/// Told to every task: finish now. Cheap to clone; a child stops with its parent, not the other way round.
+/// Cancellation signal for tasks. Cheap to clone. Cancelling a parent cancels its children, but not
+/// the reverse.
 pub type Stop = CancellationToken;
 
-/// See [`Tasks::persist`].
-#[expect(missing_debug_implementations, reason = "there is nothing to see in a future")]
+/// Future returned by `TaskSet::persist`.
+#[expect(missing_debug_implementations, reason = "futures do not implement Debug")]
 pub struct Persistent<'a, F: Future<Output: Send> + Send + 'static> {
     tasks: &'a Tasks,
     name: &'static str,
@@ -37,7 +40,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for Persistent<'_, F> {
 impl<F: Future<Output: Send> + Send + 'static> Drop for Persistent<'_, F> {
     fn drop(&mut self) {
         let Some(rest) = self.rest.take() else { return };
-        // Without a runtime this process is ending.
+        // Without a runtime the process is shutting down.
         if Handle::try_current().is_ok() {
             let stop = self.tasks.stop_token();
             self.tasks.spawn(self.name, async move { drop(stop.run_until_cancelled(rest).await) });
@@ -45,16 +48,19 @@ impl<F: Future<Output: Send> + Send + 'static> Drop for Persistent<'_, F> {
     }
 }
 
-/// More workers than this no agent keeps busy.
+/// Maximum number of worker threads per runtime.
 const WORKERS: usize = 8;
-/// How long idle threads for [`blocking`] work are kept: for good. Tokio panics when it has none and the machine is out of processes;
-/// with one, work waits its turn, and tasks can still be ended.
+/// Keep-alive of idle [`blocking`] threads: effectively forever. Tokio panics if it has no such
+/// thread and the host is out of PIDs. With one thread the work is queued instead, and tasks can
+/// still be stopped.
 const KEPT: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// The runtime of an agent, with a worker for every two processors. A request passes through many small tasks, one after the
-/// other: a second worker that wakes up to take them over has to fetch all that they touch, which costs more than it saves
-/// (a third of the processor time of each registration, by `benches/api.rs` on two processors). The other processors have
-/// threads that write, the owner's tasks, and what [`Tasks::spawn_beside`] puts there.
+/// Builds the agent's runtime, with one worker for every two CPUs.
+///
+/// A request passes through many small tasks in sequence. A second worker that steals them incurs
+/// cache misses that cost more than it saves: a third of the CPU time of a job registration,
+/// measured by `benches/api.rs` on two CPUs. The other CPUs are left to writer threads, workloads
+/// and `TaskSet::spawn_beside`.
 pub fn runtime() -> io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = (processors / 2).clamp(1, WORKERS);
@@ -64,19 +70,21 @@ pub fn runtime() -> io::Result<Runtime> {
     Ok(runtime)
 }
 
-/// Workers for the other half of the processors, made when they are first wanted and kept until [`shut_down`]. As a runtime of
-/// their own they are not woken to take over tasks of the first. None without such processors, descriptors or threads.
+/// Secondary runtime for the other half of the CPUs, created on first use and kept until
+/// [`shut_down`]. As a separate runtime, its workers never steal tasks from the main one. `None` on
+/// a single CPU or if it cannot be created.
 static SPARE: OnceLock<Mutex<Option<Runtime>>> = OnceLock::new();
 
 fn spare() -> Option<Runtime> {
     std::thread::available_parallelism().ok().filter(|processors| processors.get() > 1)?;
-    // Tokio panics when it gets no thread. That would end whoever asked.
+    // Tokio panics if it cannot spawn a thread, which would kill the calling task.
     let made =
-        std::panic::catch_unwind(runtime).unwrap_or_else(|_| Err(io::Error::other("no thread")));
-    made.inspect_err(|error| tracing::warn!(%error, "the agent goes on without spare workers")).ok()
+        std::panic::catch_unwind(runtime).unwrap_or_else(|_| Err(io::Error::other("failed to spawn a worker thread")));
+    made.inspect_err(|error| tracing::warn!(%error, "failed to start the secondary runtime; continuing with the main runtime only")).ok()
 }
 
-/// Ends `runtime` and the spare workers. Each waits for at most `grace` for what is [`blocking`].
+/// Shuts down `runtime` and the secondary runtime. Each waits at most `grace` for [`blocking`]
+/// work.
 pub fn shut_down(runtime: Runtime, grace: Duration) {
     let spare = SPARE.get().and_then(|spare| spare.lock().ok()?.take());
     for one in spare.into_iter().chain([runtime]) {
@@ -84,14 +92,15 @@ pub fn shut_down(runtime: Runtime, grace: Duration) {
     }
 }
 
-/// Does what waits for a disk where nobody else waits for it: the runtime has few workers, and all timers are theirs.
+/// Runs blocking I/O on the blocking pool. The runtime has few workers, and they also drive all
+/// timers.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
-/// Does what may keep a processor busy for long: other tasks of the runtime go on without this one's worker.
+/// Runs CPU-intensive work in place, after handing this worker's other tasks to another thread.
 pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     match flavor {
@@ -100,8 +109,8 @@ pub fn at_length<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Goes on after the tasks that are ready now. [`tokio::task::yield_now`] would also wait for all that those wake. Tokio does
-/// not promise this order: nothing but speed may depend on it.
+/// Yields to the tasks that are ready now. [`tokio::task::yield_now`] would also wait for the tasks
+/// that those wake. Tokio does not guarantee this order, so only performance may depend on it.
 pub async fn after_the_ready() {
     let mut has_waited = false;
     let turn = |cx: &mut Context<'_>| {
@@ -114,7 +123,7 @@ pub async fn after_the_ready() {
     std::future::poll_fn(turn).await;
 }
 
-/// The tasks of one owner.
+/// A set of async tasks with one owner and one cancellation token.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     owner: Arc<str>,
@@ -123,17 +132,18 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// An empty set of tasks that stops when `parent` does.
+    /// Creates an empty set that is cancelled together with `parent`.
     pub fn new(owner: &str, parent: &Stop) -> Self {
         Self { owner: owner.into(), tracker: TaskTracker::new(), stop: parent.child_token() }
     }
 
-    /// The token every task of this owner watches.
+    /// Returns the cancellation token of this set.
     pub fn stop_token(&self) -> Stop {
         self.stop.clone()
     }
 
-    /// Runs `future` until it ends. It must watch the stop token itself. A panic ends that task only, and is logged.
+    /// Spawns `future`, which must watch the cancellation token itself. A panic is logged and ends
+    /// only that task.
     pub fn spawn<F>(&self, name: &str, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -155,8 +165,8 @@ impl Tasks {
         drop(self.tracker.spawn(guarded.instrument(span)));
     }
 
-    /// As [`Tasks::spawn`], on the processors that [`runtime`] leaves alone: for when there is much to do side by side. What it
-    /// spawns runs there too. Nothing but the stop token ends it before [`shut_down`].
+    /// Like `spawn`, but on the secondary runtime, for highly parallel work. Tasks that `future`
+    /// spawns also run there. Only the cancellation token stops it before [`shut_down`].
     pub fn spawn_beside<F>(&self, name: &str, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -167,8 +177,8 @@ impl Tasks {
         self.spawn(name, future);
     }
 
-    /// Runs `future` where it is awaited. If whoever awaits it gives up, the rest runs on as a task of this owner until it ends
-    /// or the owner stops.
+    /// Makes `future` cancellation-safe. It is polled in place, but if the caller drops it, the
+    /// rest runs as a task of this set until it completes or the set is cancelled.
     pub fn persist<F>(&self, name: &'static str, future: F) -> Persistent<'_, F>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -176,8 +186,7 @@ impl Tasks {
         Persistent { tasks: self, name, rest: Some(Box::pin(future)) }
     }
 
-    /// Tells every task to stop and waits until all have ended, at most `grace`.
-    /// Returns whether all ended in time.
+    /// Cancels all tasks and waits at most `grace` for them. Returns whether all finished in time.
     pub async fn shutdown(&self, grace: Duration) -> bool {
         self.stop.cancel();
         self.tracker.close();

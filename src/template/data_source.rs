@@ -1,4 +1,5 @@
-//! ◆ What a template is told of the world. Whoever renders it answers from what is at hand and never waits.
+//! The interface through which templates read external data. Implementations return cached values
+//! and never block. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,33 +8,34 @@ use stead_model::{ServiceRegistration, Variable, VariableMetadata};
 
 use super::dependency::Place;
 
-/// What is known of something that a template reads.
+/// The current state of a piece of template data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer<T> {
-    /// This.
+    /// The value is available.
     Known(T),
-    /// Nobody has answered yet.
+    /// The first response has not arrived yet.
     NotYet,
-    /// It could not be learned, and why.
+    /// The query failed with this error.
     Failed(String),
 }
 
-/// An address of one of the machine's network interfaces.
+/// An address of one of the host's network interfaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InterfaceAddress {
     /// The interface's name.
     pub interface: String,
     /// The address.
     pub address: IpAddr,
-    /// How many of its bits name the network.
+    /// Prefix length in bits.
     pub prefix: u8,
-    /// `up`, `loopback`, `broadcast`, `multicast`, `pointToPoint`, and `bridge`, which Nomad does not know.
+    /// Any of `up`, `loopback`, `broadcast`, `multicast` and `pointToPoint`, and the stead
+    /// extension `bridge`.
     pub flags: Vec<&'static str>,
-    /// Whether the default route leads through the interface.
+    /// Whether the default route uses this interface.
     pub is_default: bool,
 }
 
-/// A world of which nothing is known yet.
+/// A data source that has no data.
 pub(crate) struct Nothing;
 
 impl Known for Nothing {
@@ -66,26 +68,26 @@ impl Known for Nothing {
     }
 }
 
-/// The answers that a template is rendered from.
+/// Supplies the data that a template is rendered from.
 pub trait Known {
-    /// A variable of the task's environment.
+    /// Returns a variable of the task's environment.
     fn environment(&self, name: &str) -> Option<String>;
 
-    /// The addresses of the machine.
+    /// Returns the host's addresses.
     fn addresses(&self) -> Answer<Vec<InterfaceAddress>>;
 
-    /// The content of a file that the task may read.
+    /// Returns the content of a file that the task may read.
     fn file(&self, path: &str) -> Answer<Vec<u8>>;
 
-    /// The instances of a service. Without a region, in the task's own.
+    /// Returns the instances of a service. The default region is the task's.
     fn service(&self, name: &str, region: Option<&str>) -> Answer<Vec<ServiceRegistration>>;
 
-    /// The names of all services, each with the tags of its instances.
+    /// Returns the names of all services, each with the tags of its instances.
     fn services(&self, region: Option<&str>) -> Answer<BTreeMap<String, BTreeSet<String>>>;
 
-    /// A variable; nothing if there is none.
+    /// Returns a variable, or `None` if it does not exist.
     fn variable(&self, place: &Place) -> Answer<Option<Variable>>;
 
-    /// The variables whose paths start so. The namespace `*` means all.
+    /// Lists the variables under a path prefix. The namespace `*` matches all namespaces.
     fn variables(&self, prefix: &Place) -> Answer<Vec<VariableMetadata>>;
 }

@@ -1,12 +1,13 @@
-//! ◆ What a template reads. Whoever watches these knows when to render it again.
+//! The data that a template reads. The caller watches these dependencies and re-renders when one
+//! changes. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Where variables are.
+/// Location of a variable, or a prefix of variables.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// The path of one variable, or what the paths of several start with.
+    /// The path or path prefix.
     pub path: String,
     /// The namespace.
     pub namespace: String,
@@ -20,27 +21,27 @@ impl fmt::Display for Place {
     }
 }
 
-/// Something that a template read.
+/// A source of data that a template read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Dependency {
     /// The task's environment.
     Environment,
-    /// The machine's network addresses.
+    /// The host's network addresses.
     Addresses,
     /// A file of the task.
     File(String),
-    /// The instances of a service, in another region if one is named.
+    /// The instances of a service, optionally in another region.
     Service(String, Option<String>),
     /// The names of all services.
     Services(Option<String>),
     /// A variable.
     Variable(Place),
-    /// The variables whose paths start so.
+    /// The variables under a path prefix.
     Variables(Place),
 }
 
 impl fmt::Display for Dependency {
-    /// Nomad's words, which its task events show: `nomad.service(web)`.
+    /// Formats as in Nomad's task events, such as `nomad.service(web)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = |region: &Option<String>| {
             region.as_ref().map(|region| format!("@{region}")).unwrap_or_default()
@@ -57,34 +58,34 @@ impl fmt::Display for Dependency {
     }
 }
 
-/// How it went with something that was read.
+/// Outcome of reading a dependency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
-    /// It was there.
+    /// The data was available.
     Known,
-    /// The template waits for it: nobody has answered, or it does not exist and must.
+    /// The data has not arrived yet, or is required and does not exist.
     Awaited,
-    /// It could not be learned.
+    /// The query failed.
     Failed,
 }
 
-/// All that a template read in one run.
+/// All dependencies of one render.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reads(BTreeMap<Dependency, Standing>);
 
 impl Reads {
-    /// Notes that something was read. What one call waits for is awaited, whatever another says.
+    /// Records a dependency. If it is read several times, the worst status wins.
     pub(crate) fn note(&mut self, dependency: Dependency, standing: Standing) {
         let known = self.0.entry(dependency).or_insert(standing);
         *known = standing.max(*known);
     }
 
-    /// Everything that was read, with how it went.
+    /// Returns every dependency with its status.
     pub fn iter(&self) -> impl Iterator<Item = (&Dependency, Standing)> {
         self.0.iter().map(|(dependency, standing)| (dependency, *standing))
     }
 
-    /// What the template waits for. Nothing that it wrote counts before this is empty.
+    /// Returns the pending dependencies. The output is valid only if there are none.
     pub fn awaited(&self) -> impl Iterator<Item = &Dependency> {
         self.iter().filter(|(_, standing)| *standing == Standing::Awaited).map(|(what, _)| what)
     }

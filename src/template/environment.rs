@@ -1,6 +1,7 @@
-//! ◆ Files of variables that a template writes for its task: `NAME=value` in lines.
+//! Parses the environment files that templates produce, with one `NAME=value` per line.
+//! Pure: no I/O, clock or randomness.
 
-/// Reads the variables of a file in their order. A later one of the same name replaces the earlier.
+/// Returns the variables in file order. A later definition overrides an earlier one.
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut variables = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -28,7 +29,7 @@ fn variable(line: &str) -> Result<Option<(String, String)>, String> {
     Ok(Some((name.to_owned(), unquote(value.trim())?)))
 }
 
-/// A value of pieces side by side, plain and quoted, up to a comment.
+/// Parses a value of adjacent plain and quoted parts, up to a comment.
 fn unquote(value: &str) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = value;
@@ -50,7 +51,7 @@ fn unquote(value: &str) -> Result<String, String> {
     Ok(out)
 }
 
-/// Takes text up to a double quote, with its escapes replaced, and gives what follows.
+/// Unescapes `text` up to the closing double quote, and returns the remainder.
 fn double_quoted<'a>(text: &'a str, out: &mut String) -> Result<&'a str, String> {
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

@@ -1,18 +1,20 @@
-//! ◆ Go templates with Nomad's functions, and what they depend on.
+//! Renders Go templates with Nomad's functions, and tracks their dependencies.
 //!
 //! ```text
-//! text + Settings + Known ──render──▶ Rendering: output or error, and everything that was read
+//! text + Settings + DataSource ──render──▶ Rendering: output or error, and all dependencies
 //! ```
 //!
-//! - [`go`]: the language, which knows nothing of Nomad.
-//! - `function`: what templates may call: Nomad's functions, consul-template's helpers, sprig's.
-//! - [`Known`]: the answers that a template is rendered from. Rendering never waits: what is not known yet is noted in
-//!   [`Reads`] and taken as empty, so one run finds all that a template waits for.
-//! - [`environment`]: files of variables that templates write for their tasks.
+//! - [`go`]: the template language, independent of Nomad.
+//! - `function`: the functions of Nomad, consul-template and sprig.
+//! - [`DataSource`]: supplies the data. Rendering never blocks: data that is not available yet is
+//!   treated as empty and recorded in [`Dependencies`], so one pass finds everything that the
+//!   template is waiting for.
+//! - [`environment`]: parses the environment files that templates produce.
 //!
-//! The set of what was read is what to watch: when something in it changes, the template is rendered again. Rendering is a
-//! function of its arguments. Time is one of them, and so is the seed of everything random, so a template renders to the same
-//! text until something that it read has changed.
+//! The caller watches the dependencies and renders again when one changes. The time and the random
+//! seed are inputs, so the output stays the same until a dependency changes.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub mod data_source;
 pub mod dependency;
@@ -26,32 +28,32 @@ use function::Functions;
 use go::{Fuel, Library, Limits, MissingKey, Options, Signature, Template, TemplateError, Value};
 use stead_model::time::Timestamp;
 
-/// Functions that are refused where nothing else is said, as by Nomad.
+/// Functions that are disabled by default, as in Nomad.
 pub const DENIED: [&str; 3] = ["executeTemplate", "plugin", "writeToFile"];
 
-/// How a template is rendered.
+/// Options for rendering a template.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// What stands for `{{` and `}}`; empty for these.
+    /// Left and right delimiters. Empty strings mean `{{` and `}}`.
     pub delimiters: (String, String),
-    /// Whether a key that a map does not have is an error.
+    /// Whether a missing map key is an error.
     pub error_on_missing_key: bool,
-    /// Functions that are refused. `*` stands for any letters.
+    /// Disabled functions, as wildcard patterns.
     pub denied: Vec<String>,
-    /// What the template may cost.
+    /// Resource limits.
     pub limits: Limits,
-    /// The namespace of variables where the template names none.
+    /// Default namespace of variables.
     pub namespace: String,
-    /// The region of variables where the template names none.
+    /// Default region of variables.
     pub region: String,
-    /// The time that `timestamp` tells.
+    /// The current time, as returned by `timestamp`.
     pub now: Timestamp,
-    /// What everything random is made from. Keys are made from it too, so it is a secret.
+    /// Seed of all random values. It is secret, because keys are generated from it.
     pub seed: [u8; 32],
 }
 
 impl Settings {
-    /// What holds where nothing else is said, for a time and a seed.
+    /// Returns the default settings with the given time and seed.
     pub fn new(now: Timestamp, seed: [u8; 32]) -> Self {
         Self {
             delimiters: (String::new(), String::new()),
@@ -66,40 +68,42 @@ impl Settings {
     }
 }
 
-/// A file that a template writes beside its own, by `writeToFile`.
+/// An additional file written by `writeToFile`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SideFile {
-    /// As the template names it.
+    /// Path as given in the template.
     pub path: String,
-    /// Its user and its group, by name or number; whoever writes it where they are empty.
+    /// User and group, by name or ID. Empty means those of the writing process.
     pub owner: (String, String),
-    /// Its permissions.
+    /// Permission bits.
     pub mode: u32,
-    /// What is in it.
+    /// File content.
     pub content: Vec<u8>,
 }
 
-/// What became of a template.
+/// The result of rendering a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rendering {
-    /// What it wrote. It counts only if the template waits for nothing; so does an error, which may come of what is missing.
+    /// The output or error. Valid only if no dependency is pending, because missing data may have
+    /// caused either.
     pub output: Result<Vec<u8>, TemplateError>,
-    /// What it wants to have written beside that; counts as the output does.
+    /// Additional files to write. Valid under the same condition as `output`.
     pub files: Vec<SideFile>,
-    /// Everything that it read.
+    /// Every dependency that was read.
     pub reads: Reads,
-    /// Whether it reads differently at another time.
+    /// Whether the output depends on the current time.
     pub is_dated: bool,
 }
 
-/// Whether a text is a template, whatever it reads. Delimiters that are empty are `{{` and `}}`.
+/// Checks a template's syntax without rendering it. Empty delimiters mean `{{` and `}}`.
 pub fn check(name: &str, text: &str, delimiters: (&str, &str)) -> Result<(), TemplateError> {
     let settings = Settings::new(Timestamp(0), [0; 32]);
     let functions = Functions::new(&settings, &data_source::Nothing);
     Template::parse(name, text, delimiters, &functions).map(drop)
 }
 
-/// What a template of the language alone makes of an answer of the API, whose fields are its own: `{{.ID}}`.
+/// Renders an API response with a plain Go template, such as `{{.ID}}`. Only the built-in functions
+/// are available.
 pub fn show(name: &str, text: &str, answer: &serde_json::Value) -> Result<Vec<u8>, TemplateError> {
     let template = Template::parse(name, text, ("", ""), &NoFunctions)?;
     let options = Options { missing_key: MissingKey::Error, ..Options::default() };
@@ -119,7 +123,8 @@ impl Library for NoFunctions {
     }
 }
 
-/// What a template of addresses finds among those of a machine: `{{ GetPrivateIP }}`, `{{ GetInterfaceIP "eth0" }}`.
+/// Evaluates a go-sockaddr template, such as `{{ GetPrivateIP }}` or `{{ GetInterfaceIP "eth0" }}`,
+/// against `addresses`.
 pub fn find_addresses(
     name: &str,
     text: &str,
@@ -129,7 +134,7 @@ pub fn find_addresses(
     Ok(String::from_utf8_lossy(&found).trim().to_owned())
 }
 
-/// Renders a template from what is known.
+/// Renders a template with the data that is currently available.
 pub fn render(name: &str, text: &str, settings: &Settings, known: &dyn Known) -> Rendering {
     let mut functions = Functions::new(settings, known);
     let options = Options {

@@ -1,4 +1,4 @@
-//! Where the recorded answers are, and how ours compare with them.
+//! Locates the recorded Nomad responses and reports how stead's responses compare.
 #![expect(clippy::print_stdout, reason = "test reports go to standard output")]
 
 pub mod deep_tree;
@@ -6,7 +6,7 @@ pub mod deep_tree;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The folder of recorded answers, or nothing where they are not at hand.
+/// Returns the directory of recorded Nomad responses, or `None` if it is missing.
 pub fn conformance() -> Option<PathBuf> {
     let folder = std::env::var_os("STEAD_CONFORMANCE").map_or_else(
         || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance"),
@@ -15,11 +15,11 @@ pub fn conformance() -> Option<PathBuf> {
     if folder.is_dir() {
         return Some(folder);
     }
-    println!("skipped: no recorded answers at {}", folder.display());
+    println!("skipped: no recorded Nomad responses at {}", folder.display());
     None
 }
 
-/// Results of one table. A known difference that holds again is a failure too.
+/// Results of one table of cases. A listed difference that no longer occurs is also a failure.
 #[derive(Debug)]
 pub struct Report {
     table: &'static str,
@@ -30,7 +30,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// A report of a table, whose known differences are lines of `table name: reason`.
+    /// Creates a report. `differences` lists the known differences as lines of
+    /// `table name: reason`.
     pub fn new(table: &'static str, differences: &str) -> Self {
         let known = differences
             .lines()
@@ -47,7 +48,7 @@ impl Report {
         match (problem, self.known.remove(name)) {
             (None, None) => self.holds += 1,
             (None, Some(_)) => {
-                self.problems.push(format!("{name}: is listed as different but holds"));
+                self.problems.push(format!("{name}: is listed as a known difference but matches"));
             }
             (Some(_), Some(_)) => self.differs += 1,
             (Some(problem), None) => self.problems.push(format!("{name}: {problem}")),
@@ -56,13 +57,13 @@ impl Report {
 
     pub fn finish(mut self) {
         for name in self.known.keys() {
-            self.problems.push(format!("{name}: is listed as different but does not exist"));
+            self.problems.push(format!("{name}: is listed as a known difference but does not exist"));
         }
-        println!("{}: {} hold, {} differ as listed", self.table, self.holds, self.differs);
+        println!("{}: {} match, {} differ as listed", self.table, self.holds, self.differs);
         let shown: Vec<&str> = self.problems.iter().take(40).map(String::as_str).collect();
         assert!(
             self.problems.is_empty(),
-            "{}: {} hold, {} do not:\n{}",
+            "{}: {} match, {} do not:\n{}",
             self.table,
             self.holds,
             self.problems.len(),

@@ -1,5 +1,5 @@
-//! Any body is a job or an error, any text a filter or an error. A job that is let in is read again as it was written,
-//! and is no different from itself.
+//! Fuzzes job decoding and filter parsing. A decoded job must survive a JSON round trip, and an
+//! admitted job must have an empty diff against itself.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -26,10 +26,10 @@ fuzz_target!(|body: &[u8]| {
         filter(text);
     }
     let Ok(value) = decode::from_slice::<Value>(body) else { return };
-    // The same body is sent bare and as the `Job` of a registration.
+    // Jobs are sent both bare and as the `Job` field of a registration.
     let value = value.get("Job").cloned().unwrap_or(value);
     let Ok((job, dropped)) = Job::decode(value) else { return };
-    // What is only shown by servers is not written.
+    // The first round trip drops server-only fields, so compare the second.
     let once = again(&job);
     assert_eq!(again(&once), once);
     let Ok((job, _)) = admit(job, &dropped, &Surroundings::default()) else { return };

@@ -1,5 +1,5 @@
-//! Any packet is noise, is refused, passed on or answered; and every answer can be read, has the question's number and
-//! is no longer than the question allows.
+//! Fuzzes DNS query parsing. Every response must parse, echo the query ID and fit the query's size
+//! limit.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

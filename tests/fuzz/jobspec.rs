@@ -1,4 +1,5 @@
-//! Any text is a job or an error that names a place in it: HCL, HCL's JSON, and the API's JSON.
+//! Fuzzes the parsers for HCL, HCL's JSON syntax and API JSON. Every HCL error must have a
+//! location.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -10,9 +11,9 @@ fuzz_target!(|text: &str| {
         Ok(_) => {}
         Err(error) => {
             let text = error.to_string();
-            // Nomad: what is missing altogether is nowhere.
+            // As in Nomad, a missing job block has no location.
             let has_place = text.contains("fuzz.hcl:") || text.starts_with("<nil>: Missing");
-            assert!(has_place, "no place: {text}");
+            assert!(has_place, "error without a location: {text}");
         }
     }
     drop(stead_jobspec::parse_api_json(&source, &Inputs::default()));

@@ -1,4 +1,5 @@
-//! Any text is a template or an error that names a place in it. What it writes is bounded, and the same each time.
+//! Fuzzes template rendering. Errors must have a location, and output must be bounded and
+//! deterministic.
 #![no_main]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,7 @@ use stead_template::go::Limits;
 use stead_template::data_source::InterfaceAddress;
 use stead_template::{Answer, Known, Place, Settings, render};
 
-/// One of each is there, and some of it not yet.
+/// Data source with one value of each kind; variable listings stay pending.
 struct World;
 
 impl Known for World {
@@ -63,7 +64,7 @@ fuzz_target!(|text: &str| {
     let rendered = render("fuzz", text, &settings, &World);
     match &rendered.output {
         Ok(output) => assert!(output.len() <= 100_000),
-        Err(error) => assert!(error.to_string().contains("fuzz:"), "no place: {error}"),
+        Err(error) => assert!(error.to_string().contains("fuzz:"), "error without a location: {error}"),
     }
     assert_eq!(rendered, render("fuzz", text, &settings, &World));
 });

@@ -1,4 +1,4 @@
-//! Any bytes as a layer: unpacked or refused, and never a file outside of the store.
+//! Fuzzes layer unpacking. No input may create or change a file outside the store.
 #![no_main]
 
 use std::collections::BTreeSet;
@@ -22,7 +22,8 @@ fn append(archive: &mut tar::Builder<std::fs::File>, name: &str, bytes: &[u8]) {
     archive.append_data(&mut header, name, bytes).unwrap();
 }
 
-/// Makes the checksum of each header right: a mutation hardly ever keeps it, and what lies behind it would never be reached.
+/// Repairs the checksum of each tar header. Mutations almost always break it, which would leave the
+/// code behind the check unreached.
 fn mend(layer: &mut [u8]) {
     let mut at = 0;
     while let Some(header) = layer.get_mut(at..at + 512) {
@@ -38,7 +39,7 @@ fn mend(layer: &mut [u8]) {
     }
 }
 
-/// As docker writes it, with one layer whose digest is right.
+/// Writes an image in `docker save` format, with one layer and a correct digest.
 fn image(path: &Path, layer: &[u8]) {
     let mut archive = tar::Builder::new(std::fs::File::create(path).unwrap());
     let config = serde_json::json!({
@@ -54,7 +55,7 @@ fn image(path: &Path, layer: &[u8]) {
     archive.into_inner().unwrap().flush().unwrap();
 }
 
-/// One store for all layers: making one takes longer than unpacking.
+/// Store shared by all inputs, because creating one takes longer than unpacking a layer.
 struct Place {
     dir: tempfile::TempDir,
     runtime: tokio::runtime::Runtime,

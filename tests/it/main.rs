@@ -1,11 +1,12 @@
-//! The integration tests, in one binary. What needs root says so and is skipped by name otherwise.
+//! Integration tests, in one binary. A test that needs root or another missing prerequisite is
+//! recorded as skipped.
 #![recursion_limit = "256"]
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,
     clippy::print_stderr,
     clippy::disallowed_methods,
-    reason = "tests stop where something is not as it must be, say why they skip, and run what users run"
+    reason = "tests panic on failure, print diagnostics and run real programs"
 )]
 
 mod agent;

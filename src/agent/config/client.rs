@@ -1,4 +1,4 @@
-//! ◆ What a client is to be.
+//! Resolves the `client` block of the agent configuration. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,21 +23,21 @@ use super::options::Options;
 use super::plugin::Plugins;
 use super::settings::Settings;
 
-/// What a client is to be.
+/// Resolved settings of the client.
 #[derive(Debug, Clone)]
 pub struct ClientRole {
-    /// The node.
+    /// Node settings.
     pub node: ClientConfig,
-    /// Its drivers.
+    /// Task driver settings.
     pub drivers: stead_driver::Settings,
-    /// Where its images come from.
+    /// Image registry settings.
     pub registry: RegistryConfig,
-    /// Servers that it joins, as host:port of their RPC; none when it is one itself.
+    /// RPC addresses (`host:port`) of the servers to join. Empty if only the local server is used.
     pub servers: Vec<String>,
 }
 
 impl ClientRole {
-    /// Settles the rest of `node`, which knows already what the agent knows of itself.
+    /// Completes `node`, which already holds the agent-wide settings.
     pub(super) fn settle(
         node: ClientConfig,
         s: &Settings,
@@ -46,7 +46,7 @@ impl ClientRole {
         let o = options;
         let node_pool = s.text_or(o.node_pool.as_ref(), "client.node_pool", &node.node_pool);
         if node_pool == "all" {
-            let text = "`all` stands for every pool; a node is in one";
+            let text = "`all` is reserved for the union of all pools and cannot be assigned to a node";
             return Err(s.refuse("client.node_pool", text));
         }
         let min_dynamic_port =
@@ -54,7 +54,7 @@ impl ClientRole {
         let max_dynamic_port =
             s.number("client.max_dynamic_port")?.unwrap_or(node.max_dynamic_port);
         if min_dynamic_port == 0 || min_dynamic_port > max_dynamic_port {
-            let text = "it must be from 1 to max_dynamic_port";
+            let text = "expected a port from 1 to max_dynamic_port";
             return Err(s.refuse("client.min_dynamic_port", text));
         }
         let cgroup_parent = s.text("client.cgroup_parent").unwrap_or(node.cgroup_parent);
@@ -81,7 +81,7 @@ impl ClientRole {
             max_kill_timeout: s
                 .duration("client.max_kill_timeout")?
                 .unwrap_or(node.max_kill_timeout),
-            // As an absolute path below the hierarchy's root.
+            // Normalize to an absolute path below the cgroup root.
             cgroup_parent: format!("/{}", cgroup_parent.trim_start_matches('/')),
             gc_max_allocs: s.number("client.gc_max_allocs")?.unwrap_or(node.gc_max_allocs),
             network: node.network.map(|network| bridge(network, s, o.dev)).transpose()?,
@@ -113,7 +113,7 @@ impl ClientRole {
     }
 }
 
-/// Nomad: `host_network "lan" { … }` names addresses by their interface or range, for ports that belong there.
+/// Resolves the `host_network` blocks, which select addresses for ports by interface or CIDR range.
 fn host_networks(s: &Settings) -> Result<BTreeMap<String, HostNetwork>, ConfigError> {
     let mut networks = BTreeMap::new();
     for name in s.blocks("client.host_network") {
@@ -125,7 +125,7 @@ fn host_networks(s: &Settings) -> Result<BTreeMap<String, HostNetwork>, ConfigEr
             reserved_ports: text("reserved_ports"),
         };
         if let Some(odd) = network.cidr.split(',').map(str::trim).find(|range| !is_range(range)) {
-            let reason = format!("`{odd}` is no range of addresses such as 192.168.1.0/24");
+            let reason = format!("invalid range `{odd}`: expected CIDR notation such as 192.168.1.0/24");
             return Err(s.refuse(&path("cidr"), &reason));
         }
         networks.insert(name, network);
@@ -133,13 +133,13 @@ fn host_networks(s: &Settings) -> Result<BTreeMap<String, HostNetwork>, ConfigEr
     Ok(networks)
 }
 
-/// Nomad: `host_volume "photos" { path = "/srv/photos" }` gives a directory a name for jobs.
+/// Resolves the `host_volume` blocks, which expose host directories to jobs by name.
 fn host_volumes(s: &Settings) -> Result<BTreeMap<String, HostVolume>, ConfigError> {
     let volume = |name: String| {
         let setting = |key: &str| format!("client.host_volume.{name}.{key}");
         let path = PathBuf::from(s.text(&setting("path")).unwrap_or_default());
         if !path.is_absolute() {
-            return Err(s.refuse(&setting("path"), "it must be an absolute path"));
+            return Err(s.refuse(&setting("path"), "expected an absolute path"));
         }
         let read_only = s.flag(&setting("read_only")).unwrap_or_default();
         Ok((name, HostVolume { path, read_only }))
@@ -148,12 +148,12 @@ fn host_volumes(s: &Settings) -> Result<BTreeMap<String, HostVolume>, ConfigErro
 }
 
 fn artifacts(s: &Settings, usual: Limits) -> Result<Limits, ConfigError> {
-    // Nomad: 0 is no limit.
+    // As in Nomad, 0 means unlimited.
     let limit = |number: u64| if number == 0 { u64::MAX } else { number };
     let size = |path: &str, usual: u64| {
         let Some(text) = s.text(path) else { return Ok(usual) };
         let size = size::parse(&text).map(limit);
-        size.ok_or_else(|| s.refuse(path, "it is no size such as 100GB"))
+        size.ok_or_else(|| s.refuse(path, "expected a size such as 100GB"))
     };
     let patience = s.duration("client.artifact.http_read_timeout")?;
     let files = s.number("client.artifact.decompression_file_count_limit")?;
@@ -176,7 +176,7 @@ fn is_range(text: &str) -> bool {
     text.is_empty() || parsed.is_some_and(|(ip, bits)| bits <= if ip.is_ipv4() { 32 } else { 128 })
 }
 
-/// What tasks of this machine may see of the agent's own environment.
+/// Returns the agent's environment without the variables in `env.denylist`, for tasks to inherit.
 fn host_env(s: &Settings, mut all: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let denied = s.text("client.options.env.denylist").unwrap_or_default();
     let denied: Vec<&str> = denied.split(',').map(str::trim).collect();
@@ -184,7 +184,7 @@ fn host_env(s: &Settings, mut all: BTreeMap<String, String>) -> BTreeMap<String,
     all
 }
 
-/// Options of `client { options { … } }` that say nothing here.
+/// Returns a warning for each client option and plugin setting that has no effect.
 pub(super) fn unknown_options(s: &Settings) -> Vec<String> {
     const KNOWN: [&str; 7] = [
         "allow_open_http",
@@ -207,7 +207,7 @@ fn meta(s: &Settings, options: &Options) -> Result<BTreeMap<String, String>, Con
     let mut meta = s.texts_below("client.meta");
     for pair in &options.meta {
         let Some((key, value)) = pair.split_once('=') else {
-            return Err(ConfigError::Settled(format!("-meta {pair}: it must be key=value")));
+            return Err(ConfigError::Settled(format!("invalid -meta {pair}: expected key=value")));
         };
         meta.insert(key.to_owned(), value.to_owned());
     }
@@ -237,7 +237,7 @@ fn reserved(s: &Settings) -> Result<Reserved, ConfigError> {
     })
 }
 
-/// `22,8000-9000` as ranges of numbers up to `most`.
+/// Parses a list such as `22,8000-9000` into ranges of numbers up to `max`.
 fn ranges(s: &Settings, path: &str, most: u16) -> Result<Vec<RangeInclusive<u16>>, ConfigError> {
     let text = s.text(path).unwrap_or_default();
     let range = |part: &str| {
@@ -247,7 +247,7 @@ fn ranges(s: &Settings, path: &str, most: u16) -> Result<Vec<RangeInclusive<u16>
     };
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let parts = parts.map(|part| {
-        let text = format!("`{part}` is no number or range up to {most}, such as 3 or 0-1");
+        let text = format!("invalid range `{part}`: expected a number or range up to {most}, such as 3 or 0-1");
         range(part).ok_or_else(|| s.refuse(path, &text))
     });
     parts.collect()
@@ -259,7 +259,8 @@ fn bridge(
     is_trial: bool,
 ) -> Result<NetworkConfig, ConfigError> {
     if is_trial {
-        // What another agent left running while it is away keeps the usual one.
+        // Use a separate bridge, because tasks of a stopped regular agent may still be on the
+        // default one.
         (network.bridge, network.settings.subnet_v4) = ("stead-dev0".to_owned(), Subnet4::TRIAL);
     }
     if let Some(name) = s.text("client.bridge_network_name") {
@@ -272,14 +273,14 @@ fn bridge(
     Ok(network)
 }
 
-/// How services are found by name. Ours: Nomad has no DNS.
+/// Resolves the `dns` block, a stead extension for service discovery over DNS.
 fn dns(s: &Settings) -> Result<Option<DnsConfig>, ConfigError> {
     if s.flag("client.dns.enabled") == Some(false) {
         return Ok(None);
     }
     let domain = s.text("client.dns.domain").unwrap_or_else(|| "stead".to_owned());
     let domain = Domain::parse(&domain).ok_or_else(|| {
-        s.refuse("client.dns.domain", "it must be a domain such as `stead` or `home.arpa`")
+        s.refuse("client.dns.domain", "expected a domain such as `stead` or `home.arpa`")
     })?;
     Ok(Some(DnsConfig { domain, port: s.number("client.dns.port")?.unwrap_or(4653) }))
 }
@@ -289,7 +290,7 @@ fn subnet<T: FromStr<Err: ToString>>(s: &Settings, path: &str) -> Result<Option<
     parsed.transpose().map_err(|error: T::Err| s.refuse(path, &error.to_string()))
 }
 
-/// The servers that files and flags name.
+/// Returns the server addresses from files and flags.
 fn servers(s: &Settings, options: &Options) -> Result<Vec<String>, ConfigError> {
     let mut servers = s.servers(&[
         "client.servers",
@@ -302,8 +303,8 @@ fn servers(s: &Settings, options: &Options) -> Result<Vec<String>, ConfigError> 
     Ok(servers)
 }
 
-/// Where things that must not outlive a boot are kept. Of an agent with a data directory of its own choice a
-/// place of its own, so that two agents on one machine leave each other alone.
+/// Returns the directory for state that must not survive a reboot. A custom data directory gets its
+/// own, so that agents on one host do not interfere.
 pub(super) fn runtime_dir(data_dir: &Path) -> PathBuf {
     use std::hash::{DefaultHasher, Hash as _, Hasher as _};
     if data_dir == Path::new(super::DATA_DIR) {

@@ -1,61 +1,61 @@
-//! ◆ What can be wrong with a configuration.
+//! Errors of the agent configuration. Pure: no I/O, clock or randomness.
 
 use std::path::PathBuf;
 
 use super::syntax::Place;
 
-/// What is wrong with a configuration.
+/// Failure to load or validate the configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// It cannot be read.
-    #[error("{}: read the configuration", path.display())]
+    /// A file or directory cannot be read.
+    #[error("failed to read configuration {}", path.display())]
     Read {
-        /// The file or directory.
+        /// Path of the file or directory.
         path: PathBuf,
-        /// Why not.
+        /// Underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// It cannot be parsed.
+    /// A file has a syntax error.
     #[error("{place}: {reason}")]
     Syntax {
-        /// Where.
+        /// Location of the error.
         place: Place,
-        /// Why.
+        /// Description of the error.
         reason: String,
     },
-    /// There is no such setting.
+    /// A setting is not in the schema.
     #[error("{place}: unknown setting `{path}`{}", suggestion.as_ref().map(|s| format!("; did you mean `{s}`?")).unwrap_or_default())]
     Unknown {
-        /// Where.
+        /// Location of the setting.
         place: Place,
-        /// Its path.
+        /// Dotted path of the setting.
         path: String,
-        /// A known one that is near.
+        /// Known setting with a similar name.
         suggestion: Option<String>,
     },
-    /// The value is of another kind.
+    /// A value has the wrong type.
     #[error("{place}: `{path}` must be {wanted}")]
     Kind {
-        /// Where.
+        /// Location of the setting.
         place: Place,
-        /// The setting.
+        /// Dotted path of the setting.
         path: String,
-        /// What it must be.
+        /// Description of the expected type.
         wanted: &'static str,
     },
-    /// The value cannot be.
+    /// A value has the right type but is invalid.
     #[error("{place}: `{path}`: {reason}")]
     Value {
-        /// Where.
+        /// Location of the setting.
         place: Place,
-        /// The setting.
+        /// Dotted path of the setting.
         path: String,
-        /// Why.
+        /// Description of the error.
         reason: String,
     },
-    /// Settings that cannot go together, or a flag that cannot be.
+    /// Settings conflict with each other, or a flag is invalid.
     #[error("{0}")]
     Settled(String),
 }

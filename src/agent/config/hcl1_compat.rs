@@ -1,25 +1,28 @@
-//! ◆ What HCL knew in its first version and Nomad's configurations use: names in quotes, `"user.denylist" = ""`, and settings on one
-//! line, `ports { http = 1, rpc = 2 }`. The parser wants plain names and lines, so each gets one of the same length, and every place
-//! stays where it was.
+//! Rewrites two HCL 1 forms that Nomad configurations use: quoted names (`"user.denylist" = ""`)
+//! and comma-separated settings (`ports { http = 1, rpc = 2 }`).
+//!
+//! Each replacement has the same length as the original, so byte offsets stay valid.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
-/// A text without names in quotes and commas between settings, and what the names were by where they stand.
+/// Rewritten text, with the original quoted names by byte offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Plain {
     pub(super) text: String,
     pub(super) names: BTreeMap<usize, String>,
 }
 
-/// What a bracket encloses.
+/// Content of the innermost bracket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Within {
-    /// Settings and blocks, each at the beginning of its line.
+    /// Settings and blocks, each at the start of a line.
     Body,
     Value,
 }
 
-/// Gives every quoted name of a setting or block a plain one, and every setting a line.
+/// Replaces quoted names with placeholder identifiers, and commas between settings with newlines.
 pub(super) fn plain(text: &str) -> Plain {
     let (mut plain, mut names) = (text.to_owned(), BTreeMap::new());
     let (mut within, mut begins, mut last) = (vec![Within::Body], true, ' ');
@@ -65,12 +68,13 @@ fn is_comment(rest: &str) -> bool {
     ["#", "//", "/*"].iter().any(|begin| rest.starts_with(begin))
 }
 
-/// How long the string, comment or heredoc is that `rest` begins with; else its first character.
+/// Returns the length of the string, comment or heredoc at the start of `rest`, or else of its
+/// first character.
 fn token(rest: &str) -> usize {
     let first = rest.chars().next().map_or(0, char::len_utf8);
     let until = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
     if rest.starts_with('#') || rest.starts_with("//") {
-        // The end of the line is not a part of it.
+        // Exclude the newline.
         return rest.find('\n').unwrap_or(rest.len());
     }
     if rest.starts_with("/*") {
@@ -102,7 +106,7 @@ fn token(rest: &str) -> usize {
     first
 }
 
-/// A plain name that no other has here.
+/// Returns a unique identifier of exactly `length` bytes.
 fn stand_in(number: usize, length: usize) -> String {
     let digits: String = format!("q{number:x}").chars().take(length).collect();
     format!("{digits:_<length$}")

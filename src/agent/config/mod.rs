@@ -1,7 +1,11 @@
-//! ◆ An agent's configuration: files and flags to settled values. [`read`] (◇) reads the files.
+//! Agent configuration: resolves files and flags into a validated [`Config`].
 //!
-//! Nomad's blocks, in HCL or JSON by content; later files win setting by setting; an unknown setting is refused
-//! with its place, one that has no effect yet is named in a warning.
+//! Files use Nomad's blocks, in HCL or JSON (detected from the content). Later files override
+//! earlier ones setting by setting, and flags override files. An unknown setting is an error with
+//! its location; a known but unimplemented one is a warning. The `read` submodule loads the files,
+//! and is the only part that does I/O.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub mod client;
 pub mod error;
@@ -36,105 +40,107 @@ pub use syntax::Place;
 
 use crate::agent::https::HttpsFiles;
 
-/// Where data is kept unless somebody says otherwise.
+/// Default data directory.
 pub const DATA_DIR: &str = "/var/lib/stead";
-/// Where the HTTP API listens unless somebody says otherwise.
+/// Default port of the HTTP API.
 pub const HTTP_PORT: u16 = 4646;
 
-/// What an agent is to be.
+/// Resolved configuration of an agent.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The region.
+    /// Region name.
     pub region: String,
-    /// The data centre.
+    /// Datacenter name.
     pub datacenter: String,
-    /// The node's name.
+    /// Node name. Defaults to the hostname.
     pub name: String,
-    /// Where data is kept.
+    /// Data directory, as an absolute path.
     pub data_dir: PathBuf,
-    /// Whether nothing is kept: the data directory is a temporary one and is removed at the end.
+    /// Whether the data directory is temporary and is removed on shutdown.
     pub ephemeral: bool,
-    /// Where the HTTP API listens.
+    /// Bind addresses of the HTTP API. Never empty.
     pub http_bind: Vec<IpAddr>,
-    /// Its port; 0 for any.
+    /// Port of the HTTP API; 0 selects a free port.
     pub http_port: u16,
-    /// Where other agents reach the HTTP API.
+    /// Advertised `host:port` of the HTTP API.
     pub http_advertise: String,
-    /// Where other agents reach the RPC.
+    /// Advertised `host:port` of the RPC listener.
     pub rpc_advertise: String,
-    /// Where the RPC listens.
+    /// Bind address of the RPC listener.
     pub rpc_bind: IpAddr,
-    /// The RPC's port.
+    /// Port of the RPC listener.
     pub rpc_port: u16,
-    /// The certificates agents show each other; without them the agent speaks to no other.
+    /// Certificates for mutual TLS between agents. `None` disables RPC with other agents.
     pub tls: Option<TlsFiles>,
-    /// Access control of the HTTP API, where it is on.
+    /// ACL settings, if ACLs are enabled.
     pub acl: Option<Acl>,
-    /// TLS of the HTTP API, where it is on.
+    /// TLS files of the HTTP API, if HTTPS is enabled.
     pub https: Option<HttpsFiles>,
-    /// Gets this agent its first certificate.
+    /// Join token that is exchanged for the agent's first certificate.
     pub join_token: Option<String>,
-    /// Which numbers are told to monitoring.
+    /// Selection of the published metrics.
     pub telemetry: Telemetry,
-    /// trace, debug, info, warn or error.
+    /// Log level: `trace`, `debug`, `info`, `warn`, `error` or `off`.
     pub log_level: String,
-    /// Whether the log is JSON.
+    /// Whether logs are written as JSON.
     pub log_json: bool,
-    /// Set when this agent is a server.
+    /// Server settings, if the agent runs a server.
     pub server: Option<ServerRole>,
-    /// Set when this agent is a client.
+    /// Client settings, if the agent runs a client.
     pub client: Option<ClientRole>,
-    /// What to tell the one who starts it.
+    /// Warnings to print at startup.
     pub warnings: Vec<String>,
 }
 
 impl Config {
-    /// Where people find the HTTP API.
+    /// Returns the advertised URL of the HTTP API.
     pub fn http_url(&self) -> String {
         let scheme = if self.https.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.http_advertise)
     }
 }
 
-/// Files in PEM.
+/// Paths of the PEM files for mutual TLS between agents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The cluster's authority.
+    /// Certificate of the cluster's CA.
     pub ca: PathBuf,
-    /// This agent's certificate.
+    /// Certificate of this agent.
     pub cert: PathBuf,
-    /// Its key.
+    /// Private key of this agent.
     pub key: PathBuf,
-    /// Whether stead makes them, and they are in the data directory.
+    /// Whether stead generates the files itself, in the data directory.
     pub is_own: bool,
 }
 
 impl TlsFiles {
-    /// Those that stead makes, in the directory of an agent's certificates.
+    /// Returns the paths of the generated files in `dir`.
     pub fn own(dir: &Path) -> Self {
         let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| dir.join(name));
         Self { ca, cert, key, is_own: true }
     }
 }
 
-/// Facts about the machine that defaults depend on.
+/// Host properties that defaults depend on.
 #[derive(Debug)]
 pub struct Machine {
-    /// Its name.
+    /// Hostname, which is the default node name.
     pub hostname: String,
-    /// A directory for data that is not kept.
+    /// Temporary data directory for `-dev`.
     pub temporary: PathBuf,
-    /// The agent's own environment.
+    /// Environment of the agent process.
     pub environment: BTreeMap<String, String>,
-    /// Whether the agent may make networks.
+    /// Whether the agent runs as root and can therefore create networks.
     pub is_root: bool,
-    /// Its addresses. Where many containers run they take milliseconds to list, and few configurations ask.
+    /// Interface addresses. Lazy, because listing them takes milliseconds on a host with many
+    /// containers and few configurations need them.
     pub addresses: LazyCell<Vec<InterfaceAddress>>,
-    /// Whether an agent with its data in that directory knows servers from before.
+    /// Returns whether the given data directory holds a persisted server list.
     pub knows_servers: fn(&Path) -> bool,
 }
 
-/// Settles what the files and flags say.
+/// Merges `files` (name and content, in order of precedence) and `options`, and validates the
+/// result.
 pub fn settle(
     files: &[(String, String)],
     options: &Options,
@@ -164,11 +170,11 @@ impl Settler<'_> {
             None => PathBuf::from(DATA_DIR),
         };
         if let Some(dir) = o.data_dir.as_ref().filter(|dir| !dir.is_absolute()) {
-            let text = format!("-data-dir {}: it must be an absolute path", dir.display());
+            let text = format!("invalid -data-dir {}: expected an absolute path", dir.display());
             return Err(ConfigError::Settled(text));
         }
         if !data_dir.is_absolute() {
-            return Err(s.refuse("data_dir", "it must be an absolute path"));
+            return Err(s.refuse("data_dir", "expected an absolute path"));
         }
         let bind = self.address("bind_addr", o.bind.as_ref())?;
         let bind = bind.unwrap_or_else(|| "127.0.0.1".to_owned());
@@ -178,7 +184,7 @@ impl Settler<'_> {
         let rpc_port = s.number("ports.rpc")?.unwrap_or(4647);
         let datacenter = s.text_or(o.datacenter.as_ref(), "datacenter", "dc1");
         if datacenter.is_empty() || datacenter.contains(['*', '\0']) {
-            return Err(s.refuse("datacenter", "it must be a name without `*`"));
+            return Err(s.refuse("datacenter", "expected a non-empty name without `*`"));
         }
         let mut warnings = s.warnings.clone();
         let acl = self.acl()?;
@@ -188,7 +194,7 @@ impl Settler<'_> {
         let log_level = if o.dev { "debug" } else { "info" };
         let log_level = s.text_or(o.log_level.as_ref(), "log_level", log_level).to_lowercase();
         if !["trace", "debug", "info", "warn", "error", "off"].contains(&log_level.as_str()) {
-            return Err(s.refuse("log_level", "it must be trace, debug, info, warn, error or off"));
+            return Err(s.refuse("log_level", "expected trace, debug, info, warn, error or off"));
         }
         let mut config = Config {
             region: s.text_or(o.region.as_ref(), "region", "global"),
@@ -221,7 +227,7 @@ impl Settler<'_> {
         let (s, o) = (&self.settings, self.options);
         let (is_server, is_client) = self.roles();
         if !is_server && !is_client {
-            let text = "an agent is a server, a client or both: `server { enabled = true }`, `client { enabled = true }`";
+            let text = "neither server nor client is enabled\nhint: add `server { enabled = true }`, `client { enabled = true }` or both";
             return Err(ConfigError::Settled(text.to_owned()));
         }
         if is_client {
@@ -229,13 +235,13 @@ impl Settler<'_> {
             let knows = || (self.machine.knows_servers)(&config.data_dir);
             if !is_server && client.servers.is_empty() && !knows() {
                 return Err(ConfigError::Settled(
-                    "a client without a server of its own needs `client { servers = [\"host:4647\"] }`"
+                    "a client-only agent needs server addresses\nhint: add `client { servers = [\"host:4647\"] }`"
                         .to_owned(),
                 ));
             }
             if !is_server && config.tls.is_none() {
                 return Err(ConfigError::Settled(
-                    "a client without a server of its own speaks to its servers with certificates: take out `tls { rpc = false }`"
+                    "a client-only agent needs mutual TLS to connect to its servers\nhint: remove `tls { rpc = false }`"
                         .to_owned(),
                 ));
             }
@@ -251,9 +257,9 @@ impl Settler<'_> {
                 && config.rpc_bind.is_unspecified()
                 && reached.is_ok_and(|address| address.ip().is_loopback())
             {
-                // Others would look for it on themselves from then on.
+                // Peers would persist the loopback address and dial themselves.
                 return Err(
-                    s.refuse("advertise.rpc", "this machine has no address yet that others reach")
+                    s.refuse("advertise.rpc", "this host has no routable address to advertise yet")
                 );
             }
             config.warnings.extend(server.warnings(is_client || config.tls.is_some()));
@@ -262,7 +268,7 @@ impl Settler<'_> {
         Ok(())
     }
 
-    /// The node, as far as the agent as a whole decides about it.
+    /// Returns the part of the client configuration that derives from agent-wide settings.
     fn node(&self, config: &Config) -> ClientConfig {
         let (s, o) = (&self.settings, self.options);
         let dir = |flag: &Option<PathBuf>, path: &str, name: &str| {
@@ -284,16 +290,17 @@ impl Settler<'_> {
         }
     }
 
-    /// What agents show each other. Nomad: `tls { rpc = true }` and three files; without any, stead makes them.
+    /// Resolves the files for mutual TLS. As in Nomad, `tls { rpc = true }` takes three files; if
+    /// none is set, stead generates them.
     fn tls(&self, data_dir: &Path) -> Result<Option<TlsFiles>, ConfigError> {
         let s = &self.settings;
-        // A client has servers elsewhere, and they speak to nobody without a certificate.
+        // A client-only agent connects to remote servers, which require a certificate.
         let (is_server, _) = self.roles();
         if !s.flag("tls.rpc").unwrap_or(!is_server || !self.options.join.is_empty()) {
             return Ok(None);
         }
         let is_said = |file: &str| s.text(&format!("tls.{file}")).is_some();
-        // A certificate without an authority is the one that browsers see.
+        // A certificate without a CA is meant for the HTTPS API only.
         let is_for_agents = is_said("cert_file") || is_said("key_file");
         if !is_said("ca_file") && (s.flag("tls.http") == Some(true) || !is_for_agents) {
             return Ok(Some(TlsFiles::own(&data_dir.join("tls"))));
@@ -301,13 +308,13 @@ impl Settler<'_> {
         let file = |path: &str| {
             s.text(path)
                 .map(PathBuf::from)
-                .ok_or_else(|| s.refuse("tls.rpc", &format!("it needs `{path}`")))
+                .ok_or_else(|| s.refuse("tls.rpc", &format!("`{path}` is required")))
         };
         let (ca, cert) = (file("tls.ca_file")?, file("tls.cert_file")?);
         Ok(Some(TlsFiles { ca, cert, key: file("tls.key_file")?, is_own: false }))
     }
 
-    /// Nomad: `tls { http = true }`, with the same files as between agents.
+    /// Resolves `tls { http = true }`. As in Nomad, HTTPS uses the same files as RPC.
     fn https(&self) -> Result<Option<HttpsFiles>, ConfigError> {
         let s = &self.settings;
         if s.flag("tls.http") != Some(true) {
@@ -315,14 +322,15 @@ impl Settler<'_> {
         }
         let file = |path: &str| {
             let found = s.text(path).map(PathBuf::from);
-            found.ok_or_else(|| s.refuse("tls.http", &format!("it needs `{path}`")))
+            found.ok_or_else(|| s.refuse("tls.http", &format!("`{path}` is required")))
         };
         let asks = s.flag("tls.verify_https_client") == Some(true);
         let clients = asks.then(|| file("tls.ca_file")).transpose()?;
         Ok(Some(HttpsFiles { cert: file("tls.cert_file")?, key: file("tls.key_file")?, clients }))
     }
 
-    /// Whether this agent is a server and a client. Nothing said means both: one box is the normal case.
+    /// Returns whether the server and the client are enabled. If neither is configured both are,
+    /// because a single host is the common case.
     fn roles(&self) -> (bool, bool) {
         let (s, o) = (&self.settings, self.options);
         let server = s.flag("server.enabled").or_else(|| o.server.then_some(true));
@@ -334,7 +342,8 @@ impl Settler<'_> {
         }
     }
 
-    /// Nomad tells Prometheus nothing unless it is asked to. Here nothing is measured before somebody asks, so all is told.
+    /// Resolves the `telemetry` block. Unlike in Nomad, all metrics are published by default,
+    /// because they are collected only when scraped.
     fn telemetry(&self) -> Result<Telemetry, ConfigError> {
         let (s, filter) = (&self.settings, "telemetry.prefix_filter");
         let is_said = |path: &str, usual: bool| s.flag(path).unwrap_or(usual);
@@ -348,7 +357,7 @@ impl Settler<'_> {
         for rule in s.list(filter) {
             let told = rule.strip_prefix('+').map(|prefix| (prefix.to_owned(), true));
             let named = told.or_else(|| Some((rule.strip_prefix('-')?.to_owned(), false)));
-            let wrong = || s.refuse(filter, &format!("`{rule}` begins with neither `+` nor `-`"));
+            let wrong = || s.refuse(filter, &format!("invalid filter `{rule}`: starts with neither `+` nor `-`"));
             filters.push(named.ok_or_else(wrong)?);
         }
         let by_name = is_said("telemetry.use_node_name", false);
@@ -362,7 +371,7 @@ impl Settler<'_> {
         })
     }
 
-    /// Access control, unless somebody says that it is not wanted, or only tries the agent.
+    /// Resolves the ACL settings. ACLs are enabled by default, except with `-dev`.
     fn acl(&self) -> Result<Option<Acl>, ConfigError> {
         let (s, o) = (&self.settings, self.options);
         if !o.acl_enabled && !s.flag("acl.enabled").unwrap_or(!o.dev) {
@@ -376,21 +385,21 @@ impl Settler<'_> {
         Ok(Some(Acl { lifetime }))
     }
 
-    /// Without ACLs, nothing but loopback: who reaches the API is root on the box.
+    /// Rejects a non-loopback bind without ACLs, because API access is equivalent to root on the
+    /// host. With `-dev` or `allow_open_http` it is only a warning.
     fn check_binds(&self, binds: &[IpAddr], warnings: &mut Vec<String>) -> Result<(), ConfigError> {
         let Some(wide) = binds.iter().find(|ip| !ip.is_loopback()) else { return Ok(()) };
         let allowed =
             self.settings.text("client.options.allow_open_http").as_deref() == Some("true");
         if self.options.dev || allowed {
             warnings.push(format!(
-                "the HTTP API listens on {wide} without access control: whoever reaches it is root on this machine"
+                "the HTTP API listens on {wide} without access control: any client that can \
+                 connect has root access to this host"
             ));
             return Ok(());
         }
         Err(ConfigError::Settled(format!(
-            "bind {wide}: whoever reaches the HTTP API would be root on this machine. Let it ask for tokens and say\n  \
-             acl {{ enabled = true }}\nor keep `bind_addr` for the RPC alone and add\n  \
-             addresses {{ http = \"127.0.0.1\" }}"
+            "refusing to bind the HTTP API to {wide} without access control: any client that can connect would have root access to this host\nhint: require tokens with\n  acl {{ enabled = true }}\nor use `bind_addr` for RPC only by adding\n  addresses {{ http = \"127.0.0.1\" }}"
         )))
     }
 
@@ -406,7 +415,8 @@ impl Settler<'_> {
         }
     }
 
-    /// A setting that says where something is. Nomad: it may be a template, such as `{{ GetInterfaceIP "eth0" }}`.
+    /// Resolves an address setting. As in Nomad, it may be a template such as
+    /// `{{ GetInterfaceIP "eth0" }}`.
     fn address(&self, path: &str, said: Option<&String>) -> Result<Option<String>, ConfigError> {
         let Some(text) = said.cloned().or_else(|| self.settings.text(path)) else {
             return Ok(None);
@@ -417,13 +427,14 @@ impl Settler<'_> {
         let found = stead_template::find_addresses(path, &text, &self.machine.addresses);
         match found.map_err(|error| self.settings.refuse(path, &error.to_string()))? {
             found if found.is_empty() => {
-                Err(self.settings.refuse(path, "this machine has no such address now"))
+                Err(self.settings.refuse(path, "this host currently has no such address"))
             }
             found => Ok(Some(found)),
         }
     }
 
-    /// Where others reach what listens at `bind`. Nomad: the first private address for one that listens everywhere.
+    /// Returns the `host:port` to advertise for a listener on `bind`. As in Nomad, a wildcard bind
+    /// advertises the first private address.
     fn advertise(&self, path: &str, bind: IpAddr, port: u16) -> Result<String, ConfigError> {
         let bind = if bind.is_unspecified() { self.reached(bind) } else { bind };
         Ok(match self.address(path, None)? {
@@ -436,9 +447,10 @@ impl Settler<'_> {
         })
     }
 
-    /// The address at which others find best what listens at all of the kind of `bind`.
+    /// Picks the address to advertise for the wildcard address `bind`: private, then public, then
+    /// loopback.
     fn reached(&self, bind: IpAddr) -> IpAddr {
-        // Behind a bridge are mostly containers of this machine: nobody else gets there.
+        // Skip bridges without the default route: they usually lead only to local containers.
         let leads_out = |one: &&InterfaceAddress| one.is_default || !one.flags.contains(&"bridge");
         let all = self.machine.addresses.iter().filter(leads_out);
         let heard: Vec<_> =

@@ -1,55 +1,56 @@
-//! ◆ What was said on the command line; it wins over the files.
+//! Command-line options of the agent, which override the configuration files.
+//! Pure: no I/O, clock or randomness.
 
 use std::path::PathBuf;
 
-/// Flags of `stead agent`, as they were given.
+/// Unvalidated flags of `stead agent`.
 #[derive(Debug, Clone, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each flag that Nomad has")]
+#[expect(clippy::struct_excessive_bools, reason = "each bool is one of Nomad's flags")]
 pub struct Options {
-    /// Files and directories of configuration.
+    /// Configuration files and directories.
     pub config: Vec<PathBuf>,
-    /// Keep nothing, log more.
+    /// Development mode: temporary data directory and debug logging.
     pub dev: bool,
-    /// Be a server.
+    /// Enable the server.
     pub server: bool,
-    /// Be a client.
+    /// Enable the client.
     pub client: bool,
-    /// Where data is kept.
+    /// Data directory.
     pub data_dir: Option<PathBuf>,
-    /// Where allocations are kept.
+    /// Directory for allocations.
     pub alloc_dir: Option<PathBuf>,
-    /// Where the client's own files are kept.
+    /// Directory for the client's state.
     pub state_dir: Option<PathBuf>,
-    /// Address to listen on.
+    /// Bind address.
     pub bind: Option<String>,
-    /// The region.
+    /// Region name.
     pub region: Option<String>,
-    /// The node's name.
+    /// Node name.
     pub node: Option<String>,
-    /// The data centre.
+    /// Datacenter name.
     pub datacenter: Option<String>,
-    /// The node's class.
+    /// Node class.
     pub node_class: Option<String>,
-    /// The node's pool.
+    /// Node pool.
     pub node_pool: Option<String>,
-    /// The node's metadata, each `key=value`.
+    /// Node metadata, as `key=value` pairs.
     pub meta: Vec<String>,
-    /// The interface whose address is published.
+    /// Network interface whose address is published.
     pub network_interface: Option<String>,
-    /// Servers a client joins.
+    /// Servers that the client joins.
     pub servers: Vec<String>,
-    /// Servers of the cluster to join, as a server, a client or both.
+    /// Servers to join in every enabled role.
     pub join: Vec<String>,
-    /// What gets the first certificate there.
+    /// Join token that is exchanged for the first certificate.
     pub join_token: Option<String>,
-    /// How many servers elect the first leader.
+    /// Number of servers required to bootstrap the cluster.
     pub bootstrap_expect: Option<u64>,
-    /// Refuse requests without a token.
+    /// Enable ACLs.
     pub acl_enabled: bool,
-    /// Only end what runs on this node, and then itself.
+    /// Stop all tasks on this node and exit.
     pub end_tasks: bool,
-    /// The least severe messages that are logged.
+    /// Minimum log level.
     pub log_level: Option<String>,
-    /// Log as JSON.
+    /// Write logs as JSON.
     pub log_json: bool,
 }

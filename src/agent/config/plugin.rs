@@ -1,5 +1,9 @@
-//! ◆ What `plugin "<name>" { config { … } }` says to the drivers, which are all built in: the words are those of Nomad's
-//! plugins. `docker` and `container` are the same driver.
+//! Resolves `plugin "<name>" { config { … } }` blocks into driver settings.
+//!
+//! All drivers are built in, but use the setting names of Nomad's plugins. `docker` and `container`
+//! are the same driver.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,11 +16,11 @@ use stead_model::task::DRIVERS;
 use super::error::ConfigError;
 use super::settings::Settings;
 
-/// The settings of plugins.
+/// Plugin configuration by plugin name.
 pub(super) struct Plugins<'a> {
     settings: &'a Settings,
     by_name: BTreeMap<String, Map<String, Value>>,
-    /// Nomad: an agent that is only for trying things has `raw_exec` and container volumes on.
+    /// As in Nomad, `-dev` enables `raw_exec` and container volumes by default.
     dev: bool,
 }
 
@@ -33,7 +37,7 @@ impl<'a> Plugins<'a> {
         self.get("docker", key).or_else(|| self.get("container", key))
     }
 
-    /// What the drivers are to allow.
+    /// Returns the driver settings.
     pub(super) fn drivers(&self) -> stead_driver::Settings {
         let legacy = self.settings.flag("client.options.driver.raw_exec.enable") == Some(true);
         let raw_exec = self.get("raw_exec", "enabled").and_then(Value::as_bool);
@@ -53,13 +57,14 @@ impl<'a> Plugins<'a> {
         }
     }
 
-    /// Drivers that the owner does not want: `driver.denylist`, and all that `driver.allowlist` does not name.
+    /// Returns the disabled drivers: those in `driver.denylist`, and those missing from a non-empty
+    /// `driver.allowlist`.
     fn hidden(&self) -> Vec<String> {
         let list = |name: &str| -> Vec<String> {
             let text = self.settings.text(&format!("client.options.driver.{name}"));
             let text = text.unwrap_or_default();
             let named = text.split(',').map(str::trim).filter(|one| !one.is_empty());
-            // Two names of one driver.
+            // Both names refer to one driver.
             let named = named.flat_map(|name| match name {
                 "docker" | "container" => vec!["docker", "container"],
                 name => vec![name],
@@ -73,7 +78,7 @@ impl<'a> Plugins<'a> {
         hidden
     }
 
-    /// Settings of plugins that say nothing here.
+    /// Returns a warning for each plugin setting that has no effect.
     pub(super) fn unknown(&self) -> Vec<String> {
         const CONTAINER: &[&str] =
             &["allow_caps", "allow_privileged", "auth", "gc", "pids_limit", "volumes"];
@@ -89,7 +94,8 @@ impl<'a> Plugins<'a> {
         odd.collect()
     }
 
-    /// Nomad: `user.denylist` of the drivers in `user.checked_drivers`. Of those only `exec` is here.
+    /// Returns `user.denylist` if `user.checked_drivers` includes `exec`, the only checked driver
+    /// that stead has.
     fn denied_users(&self) -> Vec<String> {
         let list = |name: &str, usual: &str| -> Vec<String> {
             let text = self.settings.text(&format!("client.options.{name}"));
@@ -100,7 +106,8 @@ impl<'a> Plugins<'a> {
         if is_checked { list("user.denylist", "root") } else { Vec::new() }
     }
 
-    /// How long an image is kept after its last task: `gc { image = false }` keeps all, `gc { image_delay = "3m" }` says it.
+    /// Returns the retention of an image after its last task (`gc { image_delay = "3m" }`), or
+    /// `None` if `gc { image = false }` disables collection.
     pub(super) fn image_delay(
         &self,
         usual: Option<Duration>,
@@ -113,13 +120,14 @@ impl<'a> Plugins<'a> {
         match duration::parse(text) {
             Ok(delay) if delay.0 >= 0 => Ok(Some(delay.to_std())),
             Ok(_) | Err(_) => {
-                let reason = format!("`{text}` is no duration such as 3m");
+                let reason = format!("invalid duration `{text}`: expected a value such as 3m");
                 Err(self.settings.refuse("plugin.docker.config.gc.image_delay", &reason))
             }
         }
     }
 
-    /// docker's `config.json` with the credentials of registries: `auth { config = "…" }`.
+    /// Returns the path of Docker's `config.json` with registry credentials, from
+    /// `auth { config = "…" }`.
     pub(super) fn docker_config(&self) -> Option<PathBuf> {
         self.container("auth")?.get("config")?.as_str().map(PathBuf::from)
     }

@@ -1,10 +1,11 @@
-//! ◇ Reads configuration files; of a directory every `.hcl` and `.json` in the order of their names.
+//! Reads configuration files from disk. A directory contributes its `.hcl` and `.json` files,
+//! sorted by name.
 
 use std::path::{Path, PathBuf};
 
 use super::error::ConfigError;
 
-/// The files' names and texts, in the order in which they count.
+/// Returns the name and content of each file, in merge order.
 pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, String)>, ConfigError> {
     let mut files = Vec::new();
     for path in paths {
@@ -34,7 +35,7 @@ fn text(path: &Path) -> Result<(String, String), ConfigError> {
     Ok((path.display().to_string(), text))
 }
 
-/// Nomad: what editors leave beside a file is not read.
+/// As in Nomad, editors' backup and lock files are skipped.
 fn is_config(path: &Path) -> bool {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let temporary = name.ends_with('~')

@@ -1,37 +1,36 @@
-//! ◆ (table) Every setting an agent's configuration may hold, as Nomad names it: its kind and whether it has effect.
+//! Schema of the agent configuration: every setting under Nomad's name, with its type and level of
+//! support. Pure: no I/O, clock or randomness.
 
-/// What a setting's value is.
+/// Type of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// true or false.
     Bool,
-    /// A whole number.
     Int,
-    /// Text.
     Text,
-    /// Text as `30s`, or a number of seconds.
+    /// A string such as `30s`, or a number of seconds.
     Duration,
-    /// A list of texts.
+    /// A list of strings.
     List,
-    /// Anything.
+    /// Any value.
     Any,
 }
 
-/// What a setting does here.
+/// Level of support for a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// What it says.
+    /// Implemented.
     Works,
-    /// Nothing yet: it is accepted with a warning.
+    /// Not implemented; accepted with a warning.
     NotYet,
-    /// Nothing, and nothing is missing: stead has no use for it, so it is accepted silently.
+    /// Irrelevant to stead; accepted silently.
     Needless,
 }
 
 use Effect::{Needless, NotYet, Works};
 use Kind::{Any, Bool, Duration, Int, List, Text};
 
-/// Keys by kind and effect. A `*` stands for any one name: a block's label or a map's key; `**` for all below.
+/// Space-separated paths by type and support. `*` matches one name (a block label or map key), and
+/// `**` everything below.
 const TABLE: &[(Kind, Effect, &str)] = &[
     // Top level
     (
@@ -59,9 +58,9 @@ const TABLE: &[(Kind, Effect, &str)] = &[
     (Text, Works, "tls.ca_file tls.cert_file tls.key_file"),
     (Bool, NotYet, "tls.rpc_upgrade_mode"),
     (Bool, Needless, "tls.tls_prefer_server_cipher_suites"),
-    // A server's name is always checked.
+    // The server name is always verified.
     (Bool, Needless, "tls.verify_server_hostname"),
-    // server
+    // Server
     (Bool, Works, "server.enabled"),
     (Int, Works, "server.bootstrap_expect server.num_schedulers server.max_heartbeats_per_second"),
     (List, NotYet, "server.enabled_schedulers"),
@@ -91,19 +90,19 @@ const TABLE: &[(Kind, Effect, &str)] = &[
          server.default_scheduler_config.preemption_config.batch_scheduler_enabled \
          server.default_scheduler_config.preemption_config.service_scheduler_enabled",
     ),
-    // All nodes are looked at.
+    // The scheduler always checks all nodes.
     (Any, Needless, "server.default_scheduler_config.node_limit_for_feasibility_checks"),
     (Any, NotYet, "server.data_dir server.raft_multiplier"),
     (List, Works, "server.server_join.retry_join server.server_join.start_join"),
     (List, Works, "server.retry_join server.start_join"),
-    // A server asks until it belongs to a cluster.
+    // A server retries until it has joined a cluster.
     (Any, Needless, "server.server_join.retry_max server.server_join.retry_interval"),
     (Any, Needless, "server.retry_max server.retry_interval"),
     (Any, NotYet, "server.search.** server.plan_rejection_tracker.** server.job_max_source_size"),
     (Text, Works, "server.oidc_issuer"),
     (Any, NotYet, "server.job_tracked_versions server.deploy_query_rate_limit"),
     (Any, NotYet, "server.enable_event_broker server.event_buffer_size"),
-    // Looked for with everything else that is over.
+    // Root keys are collected by the regular GC run.
     (Any, Needless, "server.root_key_gc_interval"),
     (
         Any,
@@ -131,7 +130,7 @@ const TABLE: &[(Kind, Effect, &str)] = &[
         Needless,
         "server.redundancy_zone server.upgrade_version server.license_path server.non_production",
     ),
-    // client
+    // Client
     (Bool, Works, "client.enabled"),
     (
         Text,
@@ -140,7 +139,7 @@ const TABLE: &[(Kind, Effect, &str)] = &[
     ),
     (Text, Works, "client.meta.* client.options.* client.cgroup_parent"),
     (List, Works, "client.servers client.server_join.retry_join client.server_join.start_join"),
-    // A client dials for ever, less and less often.
+    // A client retries forever, with backoff.
     (Any, Needless, "client.server_join.retry_max client.server_join.retry_interval"),
     (
         Int,
@@ -175,7 +174,7 @@ const TABLE: &[(Kind, Effect, &str)] = &[
     (Duration, Works, "client.artifact.http_read_timeout"),
     (Text, Works, "client.artifact.http_max_size client.artifact.decompression_size_limit"),
     (Int, Works, "client.artifact.decompression_file_count_limit"),
-    // Ours.
+    // stead extensions.
     (Text, Works, "client.registry_proxy client.registry_no_proxy"),
     (List, Works, "client.registry_ca_files"),
     (Any, NotYet, "client.chroot_env.** client.cni_path client.cni_config_dir"),
@@ -208,7 +207,7 @@ const TABLE: &[(Kind, Effect, &str)] = &[
     ),
     (Bool, Works, "telemetry.disable_hostname telemetry.use_node_name telemetry.filter_default"),
     (List, Works, "telemetry.prefix_filter"),
-    // Nothing is collected between two questions.
+    // Metrics are collected only when scraped.
     (
         Any,
         Needless,
@@ -219,7 +218,7 @@ const TABLE: &[(Kind, Effect, &str)] = &[
         Needless,
         "telemetry.disable_rpc_rate_metrics_labels telemetry.disable_allocation_hook_metrics telemetry.disable_quota_utilization_metrics",
     ),
-    // Nothing is remembered of a token: each request looks at the state.
+    // Tokens are not cached: each request reads the state.
     (Any, Needless, "acl.token_ttl acl.policy_ttl acl.role_ttl"),
     (
         Any,
@@ -231,12 +230,13 @@ const TABLE: &[(Kind, Effect, &str)] = &[
     (Any, Needless, "plugin.*.args"),
 ];
 
-/// What is known of the setting with that path.
+/// Returns the type and support of the setting at `path`.
 pub(super) fn find(path: &[String]) -> Option<(Kind, Effect)> {
     entries().find(|(pattern, _, _)| matches(pattern, path)).map(|(_, kind, effect)| (kind, effect))
 }
 
-/// Whether settings may stand below that path, so that an object there is looked into.
+/// Returns whether the schema has settings below `path`, in which case an object there is read key
+/// by key.
 pub(super) fn has_below(path: &[String]) -> bool {
     entries().any(|(pattern, _, _)| {
         let mut parts = pattern.split('.');
@@ -249,7 +249,7 @@ pub(super) fn has_below(path: &[String]) -> bool {
     })
 }
 
-/// The known name that is nearest to what was written, when one is near.
+/// Returns the most similar sibling name within an edit distance of 2.
 pub(super) fn suggest(path: &[String]) -> Option<String> {
     let (name, parent) = path.split_last()?;
     let siblings = entries().filter_map(|(pattern, _, _)| {
@@ -283,7 +283,7 @@ fn matches(pattern: &str, path: &[String]) -> bool {
     names.next().is_none()
 }
 
-/// Edits between two names (Levenshtein).
+/// Returns the Levenshtein distance.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

@@ -1,4 +1,4 @@
-//! ◆ What a server is to be.
+//! Resolves the `server` block of the agent configuration. Pure: no I/O, clock or randomness.
 
 use stead_api::admission::JobLimits;
 use stead_model::Nanos;
@@ -13,28 +13,28 @@ use super::error::ConfigError;
 use super::options::Options;
 use super::settings::Settings;
 
-/// What a server is to be.
+/// Resolved settings of the server.
 #[derive(Debug, Clone)]
 pub struct ServerRole {
-    /// How many servers found the cluster; 0 for one that joins another's.
+    /// Number of servers that bootstrap the cluster; 0 to join an existing one.
     pub bootstrap_expect: u64,
-    /// Where others are looked for, as host:port of their RPC.
+    /// RPC addresses (`host:port`) of the servers to join.
     pub join: Vec<String>,
-    /// How many schedulers work at once; none for the usual number.
+    /// Number of concurrent schedulers; `None` selects the default.
     pub num_schedulers: Option<usize>,
-    /// How often nodes must be heard of.
+    /// Heartbeat settings for nodes.
     pub pace: Pace,
-    /// For how long things that are over are kept.
+    /// Retention of terminal objects before garbage collection.
     pub keep: Thresholds,
-    /// How often the server looks for what is over; none for the usual.
+    /// Garbage collection interval; `None` selects the default.
     pub collect_every: Option<Nanos>,
-    /// For how long a root key is active.
+    /// Root key rotation interval; `None` selects the default.
     pub rotate_every: Option<Nanos>,
-    /// The URL by which others know the servers, who check tokens of tasks.
+    /// Issuer URL for third parties that verify workload identity tokens.
     pub oidc_issuer: Option<String>,
-    /// What a job may be.
+    /// Limits on submitted jobs.
     pub job_limits: JobLimits,
-    /// The scheduler's settings in a new cluster, where they are not the usual ones.
+    /// Initial scheduler configuration of a new cluster; `None` selects the default.
     pub scheduler: Option<SchedulerConfig>,
 }
 
@@ -49,12 +49,12 @@ impl ServerRole {
         join.extend(options.join.iter().map(|server| address::of_server(server)));
         let said = options.bootstrap_expect.or(s.number("server.bootstrap_expect")?);
         if said == Some(0) {
-            return Err(s.refuse("server.bootstrap_expect", "it must be 1 or 3; 1 is the default"));
+            return Err(s.refuse("server.bootstrap_expect", "expected 1 (the default) or 3"));
         }
         let or = |path: &str, usual: Nanos| s.duration(path).map(|found| found.unwrap_or(usual));
         let (pace, keep) = (Pace::default(), Thresholds::default());
         Ok(Self {
-            // One that names others and no number joins theirs.
+            // With join addresses and no `bootstrap_expect`, the server joins an existing cluster.
             bootstrap_expect: said.unwrap_or_else(|| u64::from(join.is_empty())),
             join,
             num_schedulers: s.number("server.num_schedulers")?,
@@ -83,16 +83,17 @@ impl ServerRole {
         })
     }
 
-    /// Whether a server that is to be one of several can be, in an agent that is so configured.
+    /// Checks that the agent's configuration allows this server to be part of a multi-server
+    /// cluster.
     pub(super) fn check(&self, s: &Settings, agent: &Config) -> Result<(), ConfigError> {
         let reason = if self.bootstrap_expect == 1 && self.join.is_empty() {
             return Ok(());
         } else if agent.ephemeral {
-            "with -dev a server keeps nothing, so it cannot take part in a cluster: what it agreed to would be forgotten; give it a place to keep it with -data-dir"
+            "a -dev server does not persist its Raft state, so it cannot be part of a cluster\nhint: add -data-dir"
         } else if self.bootstrap_expect == 1 {
-            "with `bootstrap_expect = 1` a server is a cluster of its own; leave that out to join the one that is there, or say 3 on each of three to found one"
+            "with `bootstrap_expect = 1` the server forms a cluster of its own and cannot join another\nhint: remove the setting to join an existing cluster, or set it to 3 on each of three servers to bootstrap a new one"
         } else if agent.tls.is_none() {
-            "servers speak to each other with certificates only: it needs `tls { rpc = true }`, and ca_file, cert_file and key_file unless stead is to make them"
+            "servers require mutual TLS to communicate\nhint: add `tls { rpc = true }`; stead generates certificates unless ca_file, cert_file and key_file are set"
         } else {
             return Ok(());
         };
@@ -101,25 +102,28 @@ impl ServerRole {
         Err(s.refuse(path, reason))
     }
 
-    /// What somebody should know who makes such a server.
+    /// Returns warnings about a valid but probably unintended configuration.
     pub(super) fn warnings(&self, is_joinable: bool) -> Vec<String> {
         let mut warnings = Vec::new();
         let expect = self.bootstrap_expect;
         if expect > 0 && expect.is_multiple_of(2) {
             warnings.push(format!(
-                "`server.bootstrap_expect` = {expect}: {expect} servers bear the loss of no more than {} do",
+                "`server.bootstrap_expect` = {expect}: {expect} servers tolerate no more \
+                 failures than {} do",
                 expect - 1
             ));
         }
         if !is_joinable {
-            let text = "a server without a client of its own and without `tls { rpc = true }` runs nothing: no client can join it";
+            let text = "this agent has no client and no client can join it without `tls { rpc = true }`, \
+             so no job can run";
             warnings.push(text.to_owned());
         }
         warnings
     }
 }
 
-/// Nomad: the same bounds; 0 is the usual, and no limit of the count.
+/// Resolves the job limits, with Nomad's bounds. 0 selects the default for a priority, and means
+/// unlimited for the count.
 fn job_limits(s: &Settings) -> Result<JobLimits, ConfigError> {
     let (priority, highest) = ("server.job_default_priority", "server.job_max_priority");
     let usual = JobLimits::default();
@@ -130,15 +134,16 @@ fn job_limits(s: &Settings) -> Result<JobLimits, ConfigError> {
         max_count: s.number("server.job_max_count")?.unwrap_or(usual.max_count),
     };
     if !(100..=32_766).contains(&limits.max_priority) {
-        return Err(s.refuse(highest, "it must be from 100 to 32766"));
+        return Err(s.refuse(highest, "expected a value from 100 to 32766"));
     }
     if !(50..limits.max_priority).contains(&limits.default_priority) {
-        return Err(s.refuse(priority, "it must be from 50 to below job_max_priority"));
+        return Err(s.refuse(priority, "expected a value of at least 50 and below job_max_priority"));
     }
     Ok(limits)
 }
 
-/// Nomad: `default_scheduler_config`, which counts when a cluster is founded; from then on the API changes it.
+/// Resolves `default_scheduler_config`. As in Nomad, it applies only at bootstrap; later changes go
+/// through the API.
 fn scheduler(s: &Settings) -> Result<Option<SchedulerConfig>, ConfigError> {
     const BLOCK: &str = "server.default_scheduler_config";
     if s.blocks(BLOCK).is_empty() {
@@ -154,7 +159,7 @@ fn scheduler(s: &Settings) -> Result<Option<SchedulerConfig>, ConfigError> {
         scheduler_algorithm: match s.text(&algorithm).as_deref() {
             None | Some("" | "binpack") => Algorithm::Binpack,
             Some("spread") => Algorithm::Spread,
-            Some(_) => return Err(s.refuse(&algorithm, "it must be `binpack` or `spread`")),
+            Some(_) => return Err(s.refuse(&algorithm, "expected `binpack` or `spread`")),
         },
         preemption_config: Preemption {
             system_scheduler_enabled: preempts("system", preemption.system_scheduler_enabled),

@@ -1,4 +1,5 @@
-//! ◆ The settings of all files together: later ones win, and each knows where it came from.
+//! Merged settings of all configuration files. Later files override earlier ones, and each value
+//! keeps its source location. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +12,22 @@ use super::error::ConfigError;
 use super::schema::{self, Effect, Kind};
 use super::syntax::{Place, Setting};
 
-/// Where the RPC of a server is that is named without a port.
+/// Default RPC port, shown in error messages.
 const RPC_PORT: u16 = 4647;
 
-/// Settings by path.
+/// Values and locations by dotted path.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Settings {
     found: BTreeMap<String, (Value, Place)>,
-    /// Settings that have no effect yet.
+    /// Warnings about unimplemented settings.
     pub(super) warnings: Vec<String>,
 }
 
-/// Lists that are added to instead of replaced when a later file names them again.
+/// Lists that a later file appends to instead of replacing.
 const APPENDED: [&str; 2] = ["client.servers", "server.retry_join"];
 
 impl Settings {
-    /// Takes the settings of one more file. Unknown ones are refused.
+    /// Merges the settings of one file. Fails on an unknown setting or a wrong type.
     pub(super) fn merge(&mut self, settings: Vec<Setting>) -> Result<(), ConfigError> {
         for Setting { path, value, place } in settings {
             let name = path.join(".");
@@ -59,12 +60,12 @@ impl Settings {
         Ok(())
     }
 
-    /// The value of a setting.
+    /// Returns a setting's value. Null counts as unset.
     fn get(&self, path: &str) -> Option<&Value> {
         self.found.get(path).map(|(value, _)| value).filter(|value| !value.is_null())
     }
 
-    /// Where a setting stands, or the nearest that holds it.
+    /// Returns the location of a setting, or of its nearest ancestor that is set.
     fn place(&self, path: &str) -> Place {
         match (self.found.get(path), path.rsplit_once('.')) {
             (Some((_, place)), _) => place.clone(),
@@ -73,7 +74,7 @@ impl Settings {
         }
     }
 
-    /// A text. Nomad: a number or a flag is taken too, as HCL1 did.
+    /// Returns a string. As in HCL 1, numbers and booleans are converted.
     pub(super) fn text(&self, path: &str) -> Option<String> {
         match self.get(path)? {
             Value::String(text) => Some(text.clone()),
@@ -82,25 +83,27 @@ impl Settings {
         }
     }
 
-    /// What was said on the command line, or a text, or what holds where nobody says anything.
+    /// Returns the flag's value if given, else the setting, else the default.
     pub(super) fn text_or(&self, said: Option<&String>, path: &str, usual: &str) -> String {
         said.cloned().or_else(|| self.text(path)).unwrap_or_else(|| usual.to_owned())
     }
 
-    /// Where the RPC of servers is, as lists at these paths have it.
+    /// Returns the RPC addresses from the server lists at `paths`.
     pub(super) fn servers(&self, paths: &[&str]) -> Result<Vec<String>, ConfigError> {
         let mut servers = Vec::new();
         for path in paths {
             for server in self.list(path) {
                 if server.contains("provider=") {
                     let text = format!(
-                        "`{server}`: clouds are not asked for servers; name them, as in `10.0.0.1:{RPC_PORT}`"
+                        "invalid server `{server}`: cloud auto-join is not supported; use an \
+                         address such as `10.0.0.1:{RPC_PORT}`"
                     );
                     return Err(self.refuse(path, &text));
                 }
                 if server.is_empty() || server.contains([' ', '=', '/']) {
                     let text = format!(
-                        "`{server}` must be an address or a name, and perhaps a port: `10.0.0.1:{RPC_PORT}`"
+                        "invalid server `{server}`: expected an address or hostname with an \
+                         optional port, such as `10.0.0.1:{RPC_PORT}`"
                     );
                     return Err(self.refuse(path, &text));
                 }
@@ -110,13 +113,13 @@ impl Settings {
         Ok(servers)
     }
 
-    /// A flag. Nomad: text is taken too, as HCL1 did.
+    /// Returns a boolean. As in HCL 1, strings are converted.
     pub(super) fn flag(&self, path: &str) -> Option<bool> {
         let value = self.get(path)?;
         value.as_bool().or_else(|| value.as_str().map(|text| matches!(text, "true" | "1")))
     }
 
-    /// A whole number that fits.
+    /// Returns an integer, or an error if it does not fit in `T`.
     pub(super) fn number<T: TryFrom<i64>>(&self, path: &str) -> Result<Option<T>, ConfigError> {
         let Some(value) = self.get(path) else { return Ok(None) };
         let number = value.as_i64().or_else(|| value.as_str().and_then(|text| text.parse().ok()));
@@ -124,7 +127,7 @@ impl Settings {
         fits.map(Some).ok_or_else(|| self.refuse(path, "the number is out of range"))
     }
 
-    /// A duration; none is negative.
+    /// Returns a non-negative duration.
     pub(super) fn duration(&self, path: &str) -> Result<Option<Nanos>, ConfigError> {
         let Some(value) = self.get(path) else { return Ok(None) };
         let read = match value.as_str() {
@@ -132,28 +135,28 @@ impl Settings {
             None => value.as_i64().map(Nanos::from_secs),
         };
         let read = read.filter(|duration| *duration >= Nanos::ZERO).map(Some);
-        read.ok_or_else(|| self.refuse(path, "it must be a duration such as 30s, 5m or 1h30m"))
+        read.ok_or_else(|| self.refuse(path, "expected a duration such as 30s, 5m or 1h30m"))
     }
 
-    /// A list of texts.
+    /// Returns a list of strings, empty if unset.
     pub(super) fn list(&self, path: &str) -> Vec<String> {
         let list = self.get(path).and_then(Value::as_array);
         list.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
     }
 
-    /// The same, or what holds where nobody says anything.
+    /// Returns a list of strings, or the default if unset.
     pub(super) fn list_or(&self, path: &str, usual: Vec<String>) -> Vec<String> {
         if self.get(path).is_some() { self.list(path) } else { usual }
     }
 
-    /// The names of the blocks at a path, such as `lan` of `client.host_network "lan"`.
+    /// Returns the labels of the blocks at `path`, such as `lan` for `client.host_network "lan"`.
     pub(super) fn blocks(&self, path: &str) -> BTreeSet<String> {
         let prefix = format!("{path}.");
         let below = self.found.keys().filter_map(|name| name.strip_prefix(&prefix));
         below.filter_map(|rest| rest.split('.').next()).map(str::to_owned).collect()
     }
 
-    /// The texts below a path, by what follows it.
+    /// Returns the values below `path` as strings, keyed by the rest of their path.
     pub(super) fn texts_below(&self, path: &str) -> BTreeMap<String, String> {
         let prefix = format!("{path}.");
         let below = self.found.iter().filter_map(|(name, (value, _))| {
@@ -164,7 +167,7 @@ impl Settings {
         below.collect()
     }
 
-    /// All values below `plugin.<name>.config`, by plugin, as one object each.
+    /// Returns the `plugin.<name>.config` object of each plugin.
     pub(super) fn plugins(&self) -> BTreeMap<String, Map<String, Value>> {
         let mut plugins: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
         for (name, (value, _)) in &self.found {
@@ -187,7 +190,7 @@ impl Settings {
         plugins
     }
 
-    /// That a value cannot be.
+    /// Builds an invalid-value error at the location of the setting.
     pub(super) fn refuse(&self, path: &str, reason: &str) -> ConfigError {
         ConfigError::Value {
             place: self.place(path),
@@ -197,7 +200,7 @@ impl Settings {
     }
 }
 
-/// JSON's form of blocks, lists of objects, as one object each.
+/// Merges each list of objects, the JSON form of repeated blocks, into one object.
 fn joined(value: &Value) -> Value {
     match value {
         Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), joined(value))).collect(),
@@ -234,7 +237,7 @@ fn check_kind(kind: Kind, value: &Value, path: &str, place: &Place) -> Result<()
         Kind::Duration => (value.is_string() || value.is_i64(), "a duration such as 30s"),
         Kind::List => (
             value.as_array().is_some_and(|list| list.iter().all(Value::is_string)),
-            "a list of texts",
+            "a list of strings",
         ),
     };
     if fits || value.is_null() {

@@ -1,4 +1,5 @@
-//! ◆ From a configuration's text, HCL or JSON, to settings: a path, a value and where it stands.
+//! Parses a configuration file, HCL or JSON, into a flat list of settings with their locations.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -14,22 +15,20 @@ use super::{hcl1_compat, schema};
 /// One setting of a file.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Setting {
-    /// Blocks, labels and the name.
+    /// Enclosing block names and labels, then the setting's name.
     pub(super) path: Vec<String>,
-    /// Its value.
     pub(super) value: Value,
-    /// Where it stands.
     pub(super) place: Place,
 }
 
-/// Where something stands.
+/// Location in a configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The file; empty for the command line.
+    /// File name; empty for the command line.
     pub file: String,
-    /// From 1.
+    /// Line, starting at 1.
     pub line: usize,
-    /// From 1.
+    /// Column in characters, starting at 1.
     pub column: usize,
 }
 
@@ -45,14 +44,14 @@ impl std::fmt::Display for Place {
 struct Reader<'a> {
     file: &'a str,
     text: &'a str,
-    /// What was put before the text to make it parse.
+    /// Offset of the parsed text relative to the original, in bytes (wrapping).
     prefix: usize,
-    /// Names that stood in quotes, by where.
+    /// Original quoted names by byte offset.
     quoted: BTreeMap<usize, String>,
     found: Vec<Setting>,
 }
 
-/// Reads the settings of `text`. It is JSON when it begins with `{`.
+/// Parses `text`, as JSON if it starts with `{` and as HCL otherwise.
 pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError> {
     let text = text.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('{') {
@@ -65,7 +64,7 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError>
     Ok(reader.found)
 }
 
-/// JSON's objects are expressions of HCL, so one parser gives both their places.
+/// Parses JSON as an HCL object expression, so that one parser provides locations for both.
 fn parse_json(file: &str, text: &str) -> Result<Vec<Setting>, ConfigError> {
     const PREFIX: &str = "x=";
     let lead = text.len() - text.trim_start().len();
@@ -93,7 +92,7 @@ impl Reader<'_> {
         Place { file: self.file.to_owned(), line, column }
     }
 
-    /// The name as it was written.
+    /// Returns the original name, undoing the HCL 1 rewrite.
     fn name(&self, name: &Decorated<Ident>) -> String {
         let written = name.span().and_then(|span| self.quoted.get(&span.start));
         written.cloned().unwrap_or_else(|| name.to_string())
@@ -116,7 +115,8 @@ impl Reader<'_> {
                         && !schema::has_below(&path)
                         && schema::find(&path).is_none()
                     {
-                        // Nothing in it would be refused, so the block itself is.
+                        // An unknown empty block has no setting to reject, so record the block
+                        // itself.
                         let place = self.place(block.span());
                         self.found.push(Setting { path, value: Value::Null, place });
                     }
@@ -141,7 +141,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// An object whose keys are settings, or a list of such objects (JSON's form of repeated blocks).
+    /// Flattens an object of settings, or a list of such objects (the JSON form of repeated
+    /// blocks).
     fn expression(&mut self, value: &Expression, path: Vec<String>) -> Result<(), ConfigError> {
         match value {
             Expression::Object(object) => {
@@ -180,14 +181,14 @@ impl Reader<'_> {
                 match self.value(expression, &place)? {
                     Value::String(name) => Ok(name),
                     _ => {
-                        Err(ConfigError::Syntax { place, reason: "a key must be text".to_owned() })
+                        Err(ConfigError::Syntax { place, reason: "an object key must be a string".to_owned() })
                     }
                 }
             }
         }
     }
 
-    /// A literal. Nothing is computed in a configuration.
+    /// Converts a literal. Expressions are not evaluated in a configuration.
     fn value(&self, expression: &Expression, place: &Place) -> Result<Value, ConfigError> {
         let refuse =
             |reason: &str| ConfigError::Syntax { place: place.clone(), reason: reason.to_owned() };
@@ -218,7 +219,7 @@ impl Reader<'_> {
                 },
                 _ => return Err(refuse("only a number can be negative")),
             },
-            _ => return Err(refuse("a setting must be a plain value: nothing is computed here")),
+            _ => return Err(refuse("expected a literal value: expressions are not supported in the agent configuration")),
         })
     }
 }

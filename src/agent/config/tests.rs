@@ -1,4 +1,4 @@
-//! Settled values, and refusals with their places.
+//! Tests of resolved values and of error locations.
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ fn others_are_told_an_address_that_leads_here() {
     let rented = Machine { addresses: LazyCell::new(rented), ..self::machine() };
     let text = "bind_addr = \"0.0.0.0\"\nacl { enabled = true }".to_owned();
     let found = settle(&[("agent.hcl".to_owned(), text)], &Options::default(), &rented).unwrap();
-    assert_eq!(found.rpc_advertise, "8.8.4.4:4647", "containers' bridges lead nobody here");
+    assert_eq!(found.rpc_advertise, "8.8.4.4:4647", "a container bridge must not be advertised");
     let settled = |text: &str| {
         let text = format!("{text}\nacl {{ enabled = true }}");
         settle(&[("agent.hcl".to_owned(), text)], &Options::default(), &machine)
@@ -304,7 +304,7 @@ fn a_server_of_several_has_certificates_and_keeps_what_it_agreed_to() {
     let kept = Options { data_dir: Some(PathBuf::from("/data")), ..dev };
     assert!(settle(&files, &kept, &machine()).is_ok());
 
-    // Without a number it founds nothing.
+    // Without `bootstrap_expect` the server does not bootstrap.
     let joins = files[0].1.replace("  bootstrap_expect = 3\n", "");
     let settled =
         |text: String| settle(&[("agent.hcl".to_owned(), text)], &Options::default(), &machine());

@@ -1,4 +1,5 @@
-//! ◆ Policies, roles and tokens as clients send them: their defaults, and what is wrong with them.
+//! Defaults and validation of ACL policies, roles and tokens in request bodies.
+//! Pure: no I/O, clock or randomness.
 
 mod rules;
 
@@ -13,71 +14,71 @@ use stead_sys::error;
 
 use super::duration;
 
-/// A policy as it is sent.
+/// Request body that creates or updates a policy.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PolicyRequest {
-    /// Its name.
+    /// Policy name.
     pub name: String,
-    /// What it is for.
+    /// Human-readable description.
     pub description: String,
-    /// What it says, in HCL or JSON.
+    /// Policy source, in HCL or JSON.
     pub rules: String,
-    /// The tasks that have it without a token.
+    /// Workloads that the policy is attached to.
     #[serde(rename = "JobACL")]
     pub job_acl: Option<JobAcl>,
 }
 
-/// A role as it is sent.
+/// Request body that creates or updates a role.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RoleRequest {
-    /// Its id; empty for a new one.
+    /// Role ID. Empty for a new role.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its name.
+    /// Role name.
     pub name: String,
-    /// What it is for.
+    /// Human-readable description.
     pub description: String,
-    /// Its policies.
+    /// Policies that the role grants.
     #[serde(with = "go_json")]
     pub policies: Vec<PolicyLink>,
 }
 
-/// A token as it is sent.
+/// Request body that creates or updates a token.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TokenRequest {
-    /// Its accessor; empty for a new one.
+    /// Accessor ID. Generated if empty.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
-    /// Its secret, when somebody chose it.
+    /// Secret ID. Generated if empty.
     #[serde(rename = "SecretID")]
     pub secret_id: Secret,
-    /// What it is for.
+    /// Human-readable name.
     pub name: String,
     /// `client` or `management`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Its policies.
+    /// Names of the attached policies.
     #[serde(with = "go_json")]
     pub policies: Vec<String>,
-    /// Its roles, by id or by name.
+    /// Attached roles, by ID or by name.
     #[serde(with = "go_json")]
     pub roles: Vec<RoleLink>,
-    /// Whether other regions know it.
+    /// Whether the token is valid in all regions.
     pub global: bool,
-    /// How long it lives: text, or nanoseconds.
+    /// Time to live, as a duration string or in nanoseconds.
     #[serde(rename = "ExpirationTTL")]
     pub expiration_ttl: Value,
 }
 
-/// How long tokens may live that end.
+/// Bounds on the TTL of tokens that expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lifetime {
-    /// Not shorter.
+    /// Minimum TTL.
     pub min: Nanos,
-    /// Not longer.
+    /// Maximum TTL.
     pub max: Nanos,
 }
 
@@ -87,7 +88,8 @@ impl Default for Lifetime {
     }
 }
 
-/// Nomad: what is wrong is told in this form, as if there could be several of them.
+/// Returns `value` if there are no errors. Nomad validates batches, so its error text includes the
+/// index 0.
 fn told<T>(what: &str, made: T, faults: &[String]) -> Result<T, String> {
     if faults.is_empty() {
         return Ok(made);
@@ -107,7 +109,7 @@ fn check_name(name: &str, description: &str) -> Vec<String> {
     faults
 }
 
-/// The policy that was sent; `said` is what its text was read as.
+/// Validates a policy. `parsed` is the result of parsing its source.
 pub fn policy(sent: PolicyRequest, said: Result<Value, String>) -> Result<AclPolicy, String> {
     let mut faults = check_name(&sent.name, &sent.description);
     let rules = said.and_then(|said| rules(&said));
@@ -135,7 +137,7 @@ pub fn policy(sent: PolicyRequest, said: Result<Value, String>) -> Result<AclPol
     told("policy", policy, &faults)
 }
 
-/// The role that was sent, called `id` if it is new.
+/// Validates a role. A new role gets the ID `id`.
 pub fn role(sent: RoleRequest, id: String) -> Result<AclRole, String> {
     let mut faults = check_name(&sent.name, &sent.description);
     if sent.policies.is_empty() {
@@ -151,7 +153,7 @@ pub fn role(sent: RoleRequest, id: String) -> Result<AclRole, String> {
     told("role", role, &faults)
 }
 
-/// The token that was sent, with the ids of `new` where it has none.
+/// Validates a token. `new` supplies the accessor and secret IDs if the request has none.
 pub fn token(
     sent: TokenRequest,
     new: (String, String),

@@ -1,4 +1,5 @@
-//! ◆ What a policy says, from its text as a tree. Each block is a list in HCL and may be an object in JSON.
+//! Converts the parsed source of an ACL policy into rules. A block is a list in HCL and may be an
+//! object in JSON. Pure: no I/O, clock or randomness.
 
 use serde_json::{Map, Value};
 use stead_model::acl::rules::{
@@ -10,13 +11,13 @@ use stead_model::acl::{Level, Rules};
 
 type Body = Map<String, Value>;
 
-/// The rules, or what is wrong with them.
+/// Returns the rules of a parsed policy, or the first error.
 pub fn rules(said: &Value) -> Result<Rules, String> {
     const BLOCKS: [&str; 8] =
         ["namespace", "node_pool", "host_volume", "agent", "node", "operator", "quota", "plugin"];
     let mut rules = Rules::default();
     for body in bodies(said) {
-        check_keys("a policy", body, &BLOCKS)?;
+        check_keys("policy", body, &BLOCKS)?;
         for (kind, value) in body {
             match kind.as_str() {
                 "namespace" => rules.namespaces = named(kind, value, namespace)?,
@@ -42,7 +43,7 @@ fn bodies(value: &Value) -> Vec<&Body> {
 
 fn check_keys(what: &str, body: &Body, known: &[&str]) -> Result<(), String> {
     match body.keys().find(|key| !known.contains(&key.as_str())) {
-        Some(key) => Err(format!("{what}: `{key}` is not known; there are {}", listed(known))),
+        Some(key) => Err(format!("{what}: unknown key `{key}`: expected one of {}", listed(known))),
         None => Ok(()),
     }
 }
@@ -51,7 +52,8 @@ fn listed(words: &[&str]) -> String {
     words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// Blocks that have a name. The same name twice is most likely a slip, and one of the two would not count.
+/// Decodes labelled blocks. Duplicate labels are rejected, because one of the blocks would be
+/// ignored.
 fn named<R>(
     kind: &str,
     value: &Value,
@@ -63,10 +65,10 @@ fn named<R>(
         for (name, inner) in labelled {
             let inner = bodies(inner);
             if names.contains(&name) || inner.len() > 1 {
-                return Err(format!("{kind} \"{name}\" is there twice"));
+                return Err(format!("duplicate {kind} block \"{name}\""));
             }
             let Some(body) = inner.first() else {
-                return Err(format!("{kind} needs a name: {kind} \"…\" {{ … }}"));
+                return Err(format!("{kind} block needs a name: {kind} \"…\" {{ … }}"));
             };
             names.push(name);
             found.push(read(&format!("{kind} \"{name}\""), name, body)?);
@@ -75,11 +77,11 @@ fn named<R>(
     Ok(found)
 }
 
-/// What can be written of one kind of thing.
+/// The policy shorthands and capabilities of one resource type.
 struct Language<C: 'static> {
-    /// The short words.
+    /// Valid values of `policy`.
     short: &'static [&'static str],
-    /// What each of them stands for.
+    /// Expands a `policy` value into capabilities.
     expand: fn(&str) -> Option<Vec<C>>,
     all: &'static [C],
     word: fn(C) -> &'static str,
@@ -119,12 +121,12 @@ const SERVERS: Language<OperatorCapability> = Language {
 };
 
 impl<C: PartialEq + Copy> Language<C> {
-    /// The short word of a block and all capabilities, those that it stands for first.
+    /// Returns the block's `policy` and its capabilities, those implied by `policy` first.
     fn read(&self, what: &str, body: &Body) -> Result<(String, Vec<C>), String> {
         let policy = match body.get("policy") {
             None | Some(Value::Null) => "",
             Some(policy) => {
-                policy.as_str().ok_or_else(|| format!("{what}: `policy` must be text"))?
+                policy.as_str().ok_or_else(|| format!("{what}: `policy` must be a string"))?
             }
         };
         let mut capabilities = match (policy, (self.expand)(policy)) {
@@ -132,7 +134,7 @@ impl<C: PartialEq + Copy> Language<C> {
             (_, Some(capabilities)) => capabilities,
             (_, None) => {
                 let short = listed(self.short);
-                return Err(format!("{what}: `{policy}` is no policy; there are {short}"));
+                return Err(format!("{what}: invalid policy `{policy}`: expected one of {short}"));
             }
         };
         let written = match body.get("capabilities") {
@@ -145,7 +147,7 @@ impl<C: PartialEq + Copy> Language<C> {
             let Some(capability) = self.all.iter().find(|one| (self.word)(**one) == word) else {
                 let all: Vec<&str> = self.all.iter().map(|one| (self.word)(*one)).collect();
                 let all = listed(&all);
-                return Err(format!("{what}: `{word}` is no capability; there are {all}"));
+                return Err(format!("{what}: invalid capability `{word}`: expected one of {all}"));
             };
             if !capabilities.contains(capability) {
                 capabilities.push(*capability);
@@ -155,14 +157,15 @@ impl<C: PartialEq + Copy> Language<C> {
     }
 }
 
-/// A pattern that no name can match is a slip, and most dangerous where it denies.
+/// Rejects a pattern that no name can match. In a `deny` rule such a typo would silently grant
+/// access.
 fn check_pattern(what: &str, name: &str, extra: char) -> Result<(), String> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '*') || c == extra;
     if (1..=128).contains(&name.len()) && name.chars().all(is_good) {
         return Ok(());
     }
     Err(format!(
-        "{what}: nothing can have this name: letters, digits, `-` and `*` for any are allowed"
+        "{what}: invalid name pattern: expected 1 to 128 letters, digits, `-` or the wildcard `*`"
     ))
 }
 
@@ -192,7 +195,7 @@ fn path(what: &str, name: &str, body: &Body) -> Result<PathRule, String> {
     check_keys(what, body, &["capabilities"])?;
     let (_, capabilities) = VARIABLES.read(what, body)?;
     if capabilities.is_empty() {
-        return Err(format!("{what}: it needs capabilities"));
+        return Err(format!("{what}: missing `capabilities`"));
     }
     Ok(PathRule { path_spec: name.trim_start_matches('/').to_owned(), capabilities })
 }
@@ -213,8 +216,8 @@ fn host_volume(what: &str, name: &str, body: &Body) -> Result<Rule<HostVolumeCap
 fn only<'a>(kind: &str, value: &'a Value) -> Result<&'a Body, String> {
     match bodies(value).as_slice() {
         [body] => Ok(body),
-        [] => Err(format!("{kind}: it must be a block")),
-        _ => Err(format!("{kind} is there twice")),
+        [] => Err(format!("{kind}: expected a block")),
+        _ => Err(format!("duplicate {kind} block")),
     }
 }
 
@@ -232,7 +235,7 @@ fn level(kind: &str, value: &Value) -> Result<LevelRule, String> {
     let known: &[&str] = if kind == "plugin" { &["list", "read", "write", "deny"] } else { LEVELS };
     match Level::named(word).filter(|_| known.contains(&word)) {
         Some(policy) => Ok(LevelRule { policy }),
-        None => Err(format!("{kind}: `{word}` is no policy; there are {}", listed(known))),
+        None => Err(format!("{kind}: invalid policy `{word}`: expected one of {}", listed(known))),
     }
 }
 
@@ -265,16 +268,17 @@ mod tests {
         let refused = |said: Value| rules(&said).unwrap_err();
         assert_eq!(
             refused(json!({ "namespace": { "x": { "policy": "maybe" } } })),
-            "namespace \"x\": `maybe` is no policy; there are `read`, `write`, `scale`, `deny`"
+            "namespace \"x\": invalid policy `maybe`: expected one of `read`, `write`, \
+             `scale`, `deny`"
         );
         let fly = json!({ "namespace": { "x": { "capabilities": ["fly"] } } });
-        assert!(refused(fly).contains("`fly` is no capability; there are `deny`, `list-jobs`"));
-        assert!(refused(json!({ "node": { "policy": "list" } })).contains("`list` is no policy"));
-        assert!(refused(json!({ "nodes": {} })).contains("`nodes` is not known"));
+        assert!(refused(fly).contains("invalid capability `fly`: expected one of `deny`, `list-jobs`"));
+        assert!(refused(json!({ "node": { "policy": "list" } })).contains("invalid policy `list`"));
+        assert!(refused(json!({ "nodes": {} })).contains("unknown key `nodes`"));
         let spaced = json!({ "namespace": { "a b": { "policy": "deny" } } });
-        assert!(refused(spaced).contains("nothing can have this name"));
+        assert!(refused(spaced).contains("invalid name pattern"));
         let twice = json!({ "namespace": [{ "x": [{ "policy": "read" }] }, { "x": [{}] }] });
-        assert_eq!(refused(twice), "namespace \"x\" is there twice");
+        assert_eq!(refused(twice), "duplicate namespace block \"x\"");
         assert!(refused(json!({ "namespace": [{ "policy": "read" }] })).contains("needs a name"));
     }
 }

@@ -1,7 +1,9 @@
-//! ◆ Consul Connect: the tasks and ports that a sidecar needs.
+//! Consul Connect: adds the tasks and ports that a sidecar needs.
 //!
-//! There is no Consul here, so no node will ever fit such a group; the job is let in and shown as Nomad
-//! shows it, so that a file that is shared with a Nomad cluster can be registered and planned.
+//! Without Consul no node is feasible for such a group. The job is still admitted and stored as in
+//! Nomad, so that a job file shared with a Nomad cluster can be registered and planned.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ use stead_model::{
 
 use super::errors::Errors;
 
-/// Adds what sidecars need, or says why they cannot be.
+/// Adds sidecar tasks and ports, and records an error for each unsupported Connect configuration.
 pub(super) fn mutate(job: &mut Job, errors: &mut Errors) {
     for group in &mut job.task_groups {
         expose_checks(group);
@@ -45,7 +47,8 @@ pub(super) fn mutate(job: &mut Job, errors: &mut Errors) {
                 .any(|kind| !connect["Gateway"][kind].is_null())
             {
                 errors.push(format!(
-                    "group \"{}\": service \"{}\": a Connect gateway needs Consul, and there is none here",
+                    "group \"{}\": service \"{}\": a Connect gateway requires Consul, which \
+                     is not supported",
                     group.name, service.name
                 ));
             }
@@ -122,7 +125,7 @@ fn sidecar_task(service: &str, kind: String, restart: &RestartPolicy) -> Task {
     }
 }
 
-/// Lays what the job says of the sidecar's task over the usual one.
+/// Applies the job's `sidecar_task` overrides to the default sidecar task.
 fn merge(task: &mut Task, given: &Map<String, Value>) {
     let text = |key: &str| given.get(key).and_then(Value::as_str).filter(|t| !t.is_empty());
     if let Some(name) = text("Name") {
@@ -148,7 +151,7 @@ fn merge(task: &mut Task, given: &Map<String, Value>) {
         merge_resources(&mut task.resources, over);
     }
     if let Some(log) = given.get("LogConfig").filter(|value| !value.is_null()) {
-        // Nomad: the sizes are taken, and that logs are off is not.
+        // Nomad applies the log sizes but ignores `disabled`.
         let over: LogConfig = serde_json::from_value(log.clone()).unwrap_or_default();
         task.log_config = LogConfig { disabled: task.log_config.disabled, ..over };
     }
@@ -178,7 +181,7 @@ fn merge_resources(base: &mut Resources, over: Resources) {
     }
 }
 
-/// A check that asks to be exposed gets a path through the sidecar.
+/// Adds a proxy expose path for each check with `expose = true`.
 fn expose_checks(group: &mut TaskGroup) {
     for service in &mut group.services {
         let Some(connect) = service.connect.as_mut() else { continue };

@@ -1,61 +1,62 @@
-//! ◆ Several errors as one text, in the layout that Nomad's clients show and match.
+//! Error lists in the layout of Go's `multierror`, which Nomad's clients print and match.
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
 use stead_sys::error;
 
-/// What is wrong with something, in the order in which it was found.
+/// Errors in the order in which they were found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Errors(Vec<String>);
 
 impl Errors {
-    /// One more.
+    /// Adds an error.
     pub fn push(&mut self, text: impl Into<String>) {
         self.0.push(text.into());
     }
 
-    /// One more, unless the condition holds.
+    /// Adds an error unless `holds` is true.
     pub(super) fn check(&mut self, holds: bool, text: impl FnOnce() -> String) {
         if !holds {
             self.0.push(text());
         }
     }
 
-    /// What is wrong with a part, as one more error that begins with `about`.
+    /// Adds the errors of `part`, if any, as one nested error with the given prefix.
     pub(super) fn nest(&mut self, about: &str, part: &Self) {
         if !part.0.is_empty() {
             self.0.push(format!("{about}: {}", part.text()));
         }
     }
 
-    /// What is wrong with a part, as one more error without a beginning of its own.
+    /// Adds the errors of `part`, if any, as one nested error without a prefix.
     pub(super) fn nest_bare(&mut self, part: &Self) {
         if !part.0.is_empty() {
             self.0.push(part.text());
         }
     }
 
-    /// What is wrong with a part, each as one more.
+    /// Adds each error of `part` separately.
     pub(super) fn append(&mut self, part: Self) {
         self.0.extend(part.0);
     }
 
-    /// Whether nothing is wrong.
+    /// Returns whether there are no errors.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Each of them; nested ones are texts of several lines.
+    /// Returns the errors. A nested error is a multi-line string.
     pub fn list(&self) -> &[String] {
         &self.0
     }
 
-    /// Nomad: the layout of its multi-error, with the empty lines it ends in.
+    /// Formats the list as Nomad's multierror, including the trailing blank lines.
     pub fn text(&self) -> String {
         error::several(&self.0)
     }
 
-    /// Nomad: the layout of warnings in an answer; empty when there are none.
+    /// Formats the list as Nomad's `Warnings` response field. Empty if there are none.
     pub fn warnings(&self) -> String {
         if self.0.is_empty() {
             return String::new();
@@ -63,7 +64,7 @@ impl Errors {
         let plural = if self.0.len() == 1 { "" } else { "s" };
         let mut text = format!("{} warning{plural}:\n", self.0.len());
         for warning in &self.0 {
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             write!(text, "\n* {warning}").unwrap_or_default();
         }
         text

@@ -1,11 +1,12 @@
-//! ◆ What follows from what a job uses: conditions that its nodes must meet, and identities.
+//! Constraints and identities implied by the features that a job uses.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
 use stead_model::task::WorkloadIdentity;
 use stead_model::{Constraint, Job, Service, Task, TaskGroup};
 
-/// Adds the conditions, each once, in Nomad's order.
+/// Adds the implied constraints in Nomad's order, without duplicates.
 pub(super) fn constraints(job: &mut Job) {
     for group in &mut job.task_groups {
         let mut implied = Vec::new();
@@ -29,7 +30,7 @@ pub(super) fn constraints(job: &mut Job) {
     }
 }
 
-/// Gives every task the identity all tasks have.
+/// Gives every task its default workload identity.
 pub(super) fn identities(job: &mut Job) {
     for group in &mut job.task_groups {
         for task in &mut group.tasks {

@@ -1,9 +1,16 @@
-//! ◆ The way of a job from what a client sent to what enters the log: defaults, what they imply, rules.
+//! Job admission: turns a submitted job into the job that is written to the Raft log.
 //!
-//! The one place of all three, in Nomad's order: every default is filled in ([`super::job`]), sidecars are
-//! added ([`connect`]), conditions that follow from what the job uses are added ([`implied`]), every task
-//! gets its identity, then all rules are checked ([`validate`]) and all of what breaks them is told at once.
-//! What only the state knows (does the namespace exist, does the type change) is asked of [`Surroundings`].
+//! The steps run in Nomad's order:
+//!
+//! 1. Fill in defaults (`job`).
+//! 2. Add Connect sidecars (`connect`).
+//! 3. Add implied constraints and the default identity of each task (`implied`).
+//! 4. Validate, and report all errors together (`validate`).
+//!
+//! This module does not read the state. The caller passes the existing namespaces and node pools in
+//! [`AdmissionContext`].
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -20,14 +27,14 @@ mod warnings;
 
 pub use errors::Errors;
 
-/// What the servers' owner lets a job be.
+/// Limits on jobs, from the server configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobLimits {
-    /// The priority of a job that names none.
+    /// Priority of a job that sets none.
     pub default_priority: i64,
-    /// The highest priority.
+    /// Maximum job priority.
     pub max_priority: i64,
-    /// The most allocations a job may ask for.
+    /// Maximum total count of a job's groups. Zero means no limit.
     pub max_count: i64,
 }
 
@@ -37,16 +44,16 @@ impl Default for JobLimits {
     }
 }
 
-/// What the servers' configuration and state say that a job is checked against.
+/// Server configuration and cluster state that a job is validated against.
 #[derive(Debug, Clone)]
 pub struct Surroundings {
-    /// What a job may be.
+    /// Configured job limits.
     pub limits: JobLimits,
-    /// The servers' region.
+    /// Region of the servers.
     pub region: String,
-    /// The namespaces that exist.
+    /// Existing namespaces.
     pub namespaces: BTreeSet<String>,
-    /// The node pools that exist.
+    /// Existing node pools.
     pub node_pools: BTreeSet<String>,
     /// Whether tasks may use more memory than they reserve.
     pub memory_oversubscription: bool,
@@ -64,17 +71,17 @@ impl Default for Surroundings {
     }
 }
 
-/// What is worth knowing about a job that was let in.
+/// Warnings about an admitted job.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Warnings {
-    /// Nomad's, in its words.
+    /// Warnings that Nomad also returns, in Nomad's wording.
     pub nomad: Errors,
-    /// Ours: what was dropped, and what has no effect in this version.
+    /// Warnings specific to stead: ignored fields and unsupported features.
     pub ours: Errors,
 }
 
 impl Warnings {
-    /// All of them in one text, Nomad's first; empty when there are none.
+    /// Formats all warnings, Nomad's first. Empty if there are none.
     pub fn text(&self) -> String {
         let mut all = self.nomad.clone();
         all.append(self.ours.clone());
@@ -82,27 +89,27 @@ impl Warnings {
     }
 }
 
-/// Why a job is not let in.
+/// Reason for rejecting a job.
 #[derive(Debug, thiserror::Error)]
 pub enum Invalid {
-    /// It belongs to a region these servers know no way to.
+    /// The job targets another region.
     #[error("No path to region")]
     Region,
-    /// System jobs run on every node.
+    /// A system job has a `scaling` block.
     #[error("Task groups with job type system do not support scaling blocks")]
     SystemScaling,
-    /// It breaks rules; the text is Nomad's list of them.
+    /// Validation failed. Displays as Nomad's multierror text.
     #[error("{}", .0.text())]
     Rules(Errors),
 }
 
 impl Invalid {
-    /// What it means to the one who asked.
+    /// Returns the error class.
     pub fn kind(&self) -> Kind {
         Kind::Invalid
     }
 
-    /// The rules it breaks, one by one.
+    /// Returns the individual validation errors.
     pub fn list(&self) -> Vec<String> {
         match self {
             Self::Rules(errors) => errors.list().to_vec(),
@@ -111,9 +118,9 @@ impl Invalid {
     }
 }
 
-/// Lets a job in, or says everything that is wrong with it.
+/// Applies defaults to a job and validates it.
 ///
-/// `dropped` are the keys that were not understood when it was read; each becomes a warning.
+/// `dropped` lists the unknown keys found while decoding. Each becomes a warning.
 pub fn admit(
     job: Job,
     dropped: &[String],

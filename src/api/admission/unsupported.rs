@@ -1,6 +1,8 @@
-//! ◆ Our own warnings: what was dropped, and what this version reads and shows but does not act on.
+//! Warnings specific to stead: ignored fields, and features that are stored but have no effect.
 //!
-//! A line leaves this file when its feature works. Nomad's clients show the text as it is.
+//! Remove a warning when its feature is implemented. Nomad's clients print the text unchanged.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -15,7 +17,7 @@ use stead_model::{Job, Service, Task, TaskGroup, Timestamp};
 use super::errors::Errors;
 use crate::job;
 
-/// What is lost on the way from what was sent.
+/// Returns warnings for submitted fields that canonicalization discards.
 pub(super) fn lost(job: &job::Job) -> Vec<String> {
     let mut lost = Vec::new();
     for group in job.task_groups.iter().flatten() {
@@ -60,7 +62,7 @@ pub(super) fn lost(job: &job::Job) -> Vec<String> {
     lost
 }
 
-/// What was dropped or lost, and what has no effect yet.
+/// Returns all warnings: unknown keys, discarded fields and unsupported features.
 pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Errors {
     let mut warnings = Errors::default();
     for key in dropped {
@@ -70,14 +72,15 @@ pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Erro
         warnings.push(text);
     }
     for spec in job.periodic.iter().flat_map(PeriodicConfig::crons) {
-        // What is wrong with it otherwise is an error of its own.
+        // Validation reports cron expressions that do not parse.
         if Cron::parse(spec).is_ok_and(|cron| cron.next(Timestamp(0), &TimeZone::UTC).is_none()) {
-            warnings.push(format!("the job never runs by \"{spec}\": no date is like that"));
+            warnings.push(format!("cron expression \"{spec}\" matches no date, so it never launches the job"));
         }
     }
     if job.task_groups.iter().flat_map(TaskGroup::all_services).any(is_of_consul) {
         warnings.push(
-            "services that name no provider mean Consul: here the catalogue that is built in has them, as with provider = \"nomad\"",
+            "services without a provider default to Consul; stead registers them in its \
+             built-in catalog, as with provider = \"nomad\"",
         );
     }
     for group in &job.task_groups {
@@ -97,10 +100,11 @@ pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Erro
         }
         for task in &group.tasks {
             for label in unknown_ports(group, task) {
-                // As Docker and Compose write it.
+                // The label looks like a Docker or Compose port mapping.
                 let hint = if label.contains(':') || label.parse::<u16>().is_ok() {
-                    ": ports have names here, as in `port \"http\" { static = 8080 }` in the group's `network` (with `to` for another port inside) and \
-                     `ports = [\"http\"]`"
+                    "; `ports` takes port labels: declare `port \"http\" { static = 8080 }` \
+                     in the group's `network` (add `to` for a different container port) and \
+                     set `ports = [\"http\"]`"
                 } else {
                     ""
                 };
@@ -111,15 +115,17 @@ pub(super) fn warnings(job: &Job, dropped: &[String], lost: Vec<String>) -> Erro
             }
             for volume in named_volumes(task) {
                 warnings.push(format!(
-                    "task \"{}\": volume \"{volume}\" is a directory of the allocation, and what is in it is lost with the next one: what \
-                     must stay belongs in a host volume (`volume` in the group, `volume_mount` in the task)",
+                    "task \"{}\": volume \"{volume}\" is inside the allocation directory, so \
+                     its data is lost when the allocation is replaced; use a host volume for \
+                     persistent data (`volume` in the group, `volume_mount` in the task)",
                     task.name
                 ));
             }
             for (name, value) in unfilled(task) {
                 warnings.push(format!(
-                    "task \"{}\": env \"{name}\" stays \"{value}\": nothing fills that in when the task runs. What is given with the job is \
-                     ${{var.name}}; what is secret comes from a variable, by a `template` with `env = true`",
+                    "task \"{}\": env \"{name}\" stays \"{value}\": it is not interpolated at \
+                     run time; use ${{var.name}} for job inputs, or a `template` with `env = \
+                     true` for secrets stored in a variable",
                     task.name
                 ));
             }
@@ -149,16 +155,18 @@ fn in_group(group: &TaskGroup) -> Vec<&'static str> {
     };
     let mode = group.network_mode();
     let is_bridged = |task: &Task| task.is_bridged(mode);
-    // Of an allocation every task has the same network.
+    // All tasks of an allocation share one network.
     let is_mixed = group.tasks.iter().any(is_bridged) && !group.tasks.iter().all(is_bridged);
     note(
         is_mixed,
-        "a network of the containers' own (other tasks of the group are on the host's, and so are all)",
+        "container bridge networking (other tasks of the group use the host network, so all \
+         tasks do)",
     );
     let shares = group.tasks.len() > 1 && group.tasks.iter().all(is_bridged);
     note(
         shares && same_port(group),
-        "two ports with the same `to` (the containers of a group share one network, where one program can have it)",
+        "two ports with the same `to` (the containers of a group share one network namespace, \
+         so only one can bind the port)",
     );
     let volumes = || group.volumes.values();
     note(volumes().any(|volume| volume.kind == "csi"), "CSI volume (no node will fit)");
@@ -170,7 +178,7 @@ fn in_group(group: &TaskGroup) -> Vec<&'static str> {
         |scaling: &ScalingPolicy| scaling.policy.as_ref().is_some_and(|policy| !policy.is_empty());
     note(
         group.scaling.as_ref().is_some_and(has_policy),
-        "the policy of scaling (nothing scales by itself; `min` and `max` hold)",
+        "scaling policy (there is no autoscaler; `min` and `max` are enforced)",
     );
     note(group.consul.is_some(), "consul");
     note(
@@ -180,7 +188,8 @@ fn in_group(group: &TaskGroup) -> Vec<&'static str> {
     used
 }
 
-/// Ports that a container is to publish and its group does not have. What is filled in later is not known yet.
+/// Returns the port labels that a container publishes but its group does not declare. Labels with
+/// interpolations are skipped.
 fn unknown_ports<'a>(group: &'a TaskGroup, task: &'a Task) -> impl Iterator<Item = &'a str> {
     let asked = task.config.as_ref().and_then(|config| config.get("ports"));
     let asked = asked.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
@@ -193,7 +202,8 @@ fn lacks_port(group: &TaskGroup, label: &str) -> bool {
     !label.contains("${") && known.all(|port| port.label != label)
 }
 
-/// Services of the group, as far as they are in the catalogue here, whose port it does not have. Nomad takes them without a word.
+/// Returns the name and port label of each non-Connect group service whose port is not declared.
+/// Nomad accepts these silently.
 fn unknown_ports_of_services(group: &TaskGroup) -> impl Iterator<Item = (&str, &str)> {
     let services = group.services.iter().filter(|service| service.connect.is_none());
     let named = services.map(|service| (service.name.as_str(), service.port_label.as_str()));
@@ -202,8 +212,8 @@ fn unknown_ports_of_services(group: &TaskGroup) -> impl Iterator<Item = (&str, &
     })
 }
 
-/// What would be volumes or directories of the host for Docker and Compose, which outlive their containers: sources that are no
-/// absolute paths.
+/// Returns relative mount sources. Docker and Compose treat them as named volumes or host
+/// directories that outlive the container.
 fn named_volumes(task: &Task) -> impl Iterator<Item = &str> {
     let config = task.config.as_ref().filter(|_| is_container(task));
     let volumes = config.and_then(|config| config.get("volumes")).and_then(Value::as_array);
@@ -215,7 +225,7 @@ fn named_volumes(task: &Task) -> impl Iterator<Item = &str> {
         one => vec![one],
     });
     let bound = mounts.filter(|mount| mount["type"] == "bind").filter_map(|m| m["source"].as_str());
-    // Those that are there in any allocation were meant.
+    // A directory that exists in every allocation is assumed to be intended.
     sources.chain(bound).filter(|source| {
         let first = source.trim_start_matches("./").split('/').next().unwrap_or_default();
         !source.contains('$') && !matches!(first, "" | ".." | "local" | "secrets" | "tmp" | "alloc")
@@ -226,8 +236,8 @@ fn is_container(task: &Task) -> bool {
     matches!(task.driver.as_str(), "docker" | "container")
 }
 
-/// What a container's environment is to have from the one of whoever submits, as Compose would fill it in. Other drivers fill in what the
-/// agent's own has.
+/// Returns container environment entries of the form `${NAME}`, which Compose would take from the
+/// submitter's environment. Other drivers interpolate them from the agent's environment.
 fn unfilled(task: &Task) -> impl Iterator<Item = (&String, &String)> {
     task.env.iter().filter(|_| is_container(task)).filter(|(_, value)| {
         let name = value.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
@@ -238,7 +248,7 @@ fn unfilled(task: &Task) -> impl Iterator<Item = (&String, &String)> {
     })
 }
 
-/// Whether two ports of the group lead to one inside.
+/// Returns whether two ports of the group map to the same container port.
 fn same_port(group: &TaskGroup) -> bool {
     let mut ports: Vec<i64> =
         group.networks.iter().flat_map(NetworkResource::ports).map(|port| port.to).collect();
@@ -258,28 +268,31 @@ fn in_task(task: &Task) -> Vec<&'static str> {
     note(has("logging"), "logging (the agent collects the output; see the task's `logs` block)");
     note(
         task.driver == "raw_exec" && !task.volume_mounts.is_empty(),
-        "volume_mount of a raw_exec task (it will not start: it sees the host as it is, so name the volume's own path)",
+        "volume_mount of a raw_exec task (it will not start: raw_exec has no mount namespace, \
+         so use the volume's host path)",
     );
     let is_bidirectional = |mount: &VolumeMount| mount.propagation_mode == "bidirectional";
     note(
         task.volume_mounts.iter().any(is_bidirectional),
-        "propagation_mode \"bidirectional\" (what a task mounts does not reach the host)",
+        "propagation_mode \"bidirectional\" (mounts made by the task do not propagate to the \
+         host)",
     );
     note(!task.resources.devices.is_empty(), "device (no node will fit)");
     note(!task.scaling_policies.is_empty(), "scaling");
     let is_elsewhere = |secret: &Value| secret["Provider"] != "nomad";
-    note(task.secrets.iter().any(is_elsewhere), "secret of another provider than \"nomad\"");
+    note(task.secrets.iter().any(is_elsewhere), "secret with a provider other than \"nomad\"");
     note(shows_secrets(task), "${secret.…} in config outside of auth; use it in env or auth");
     let services = serde_json::to_string(&task.services).unwrap_or_default();
     let is_shown = secret_references(&services).next().is_some();
-    note(is_shown, "${secret.…} in a service, where it stays as it is; use it in env or auth");
+    note(is_shown, "${secret.…} in a service, where it is not interpolated; use it in env or auth");
     for artifact in &task.artifacts {
         let source = artifact.getter_source.as_str();
         let is_elsewhere =
             ["s3::", "gcs::", "hg::"].iter().any(|getter| source.starts_with(getter));
         note(
             is_elsewhere,
-            "artifact by s3, gcs or hg (it will not start: http, https and git work)",
+            "artifact from s3, gcs or hg (it will not start: only http, https and git are \
+             supported)",
         );
         let is_shown = secret_references(source).next().is_some();
         note(
@@ -295,7 +308,8 @@ fn in_task(task: &Task) -> Vec<&'static str> {
     used
 }
 
-/// Whether a secret is to stand where people who list processes would see it.
+/// Returns whether `config` references a secret outside `auth`, where process listings could expose
+/// it.
 fn shows_secrets(task: &Task) -> bool {
     let config = task.config.iter().flatten().filter(|(key, _)| *key != "auth");
     config.map(|(_, value)| value.to_string()).any(|text| secret_references(&text).next().is_some())

@@ -1,4 +1,4 @@
-//! ◆ Nomad's warnings, in its words and layout.
+//! Job warnings in Nomad's wording and layout. Pure: no I/O, clock or randomness.
 
 use stead_model::task::WorkloadIdentity;
 use stead_model::{Job, Nanos, Service, Task, TaskGroup};
@@ -6,7 +6,7 @@ use stead_model::{Job, Nanos, Service, Task, TaskGroup};
 use super::Surroundings;
 use super::errors::Errors;
 
-/// What Nomad would warn of.
+/// Returns the warnings that Nomad would return for `job`.
 pub(super) fn of(job: &Job, around: &Surroundings) -> Errors {
     let mut warnings = Errors::default();
     automatic_promotion(job, &mut warnings);
@@ -36,7 +36,8 @@ pub(super) fn of(job: &Job, around: &Surroundings) -> Errors {
     warnings
 }
 
-/// Nomad: the empty lines that end a nested list are kept between warnings and cut at the end of each.
+/// Adds a nested list without its trailing blank lines. Nomad keeps them only between nested
+/// warnings.
 fn trimmed(warnings: &mut Errors, about: &str, part: &Errors) {
     let mut one = Errors::default();
     one.nest(about, part);
@@ -132,7 +133,8 @@ fn of_identity(identity: &WorkloadIdentity) -> Vec<&'static str> {
     found
 }
 
-/// Connections are cut when a task stops before others have learned that its service is gone.
+/// Warns about services without `shutdown_delay`: connections fail if a task stops before its
+/// deregistration has propagated.
 fn shutdown_delay(group: &TaskGroup, warnings: &mut Errors) {
     if group.shutdown_delay.is_some_and(|delay| delay != Nanos::ZERO) {
         return;

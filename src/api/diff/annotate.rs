@@ -1,4 +1,4 @@
-//! ◆ What a difference makes the scheduler do.
+//! Annotates a diff with its effect on allocations. Pure: no I/O, clock or randomness.
 
 use stead_model::plan::{DesiredUpdates, PlanAnnotations};
 
@@ -9,7 +9,7 @@ const DESTROY: &str = "forces destroy";
 const IN_PLACE: &str = "forces in-place update";
 const DESTRUCTIVE: &str = "forces create/destroy update";
 
-/// Adds to a difference what the plan would do for it.
+/// Adds the planned allocation counts and the `forces …` annotations to a diff.
 pub fn annotate(diff: &mut JobDiff, plan: Option<&PlanAnnotations>) {
     for group in &mut diff.task_groups {
         let updates = plan.and_then(|plan| plan.desired_tg_updates.get(&group.name));
@@ -65,7 +65,7 @@ fn task(task: &TaskDiff, group: DiffType) -> Option<&'static str> {
     }
 }
 
-/// Whether a running task cannot take the change.
+/// Returns whether the change requires replacing the running task.
 fn is_destructive(block: &ObjectDiff) -> bool {
     match block.name.as_str() {
         "LogConfig" => {
@@ -77,7 +77,8 @@ fn is_destructive(block: &ObjectDiff) -> bool {
     }
 }
 
-/// Whether nothing but a template's text is another, and a running task is told of it without a restart.
+/// Returns whether only the template's contents changed and its `change_mode` applies them without
+/// a restart.
 fn is_rendered_again(template: &ObjectDiff) -> bool {
     let is = |name: &str, values: &[&str]| {
         let mut fields = template.fields.iter();

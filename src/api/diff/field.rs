@@ -1,4 +1,5 @@
-//! ◆ Fields as text, and the shapes in which blocks are compared.
+//! Building blocks for diffs: flattening of fields to strings, and comparison of blocks and lists.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,21 +7,21 @@ use serde_json::Value;
 
 use super::{DiffType, FieldDiff, ObjectDiff};
 
-/// Fields by name, as text.
+/// Field values as strings, by name.
 pub(super) type Flat = BTreeMap<String, String>;
 
-/// Whether fields that are the same are shown.
+/// Whether a diff includes unchanged fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Same {
     Shown,
     Hidden,
 }
 
-/// Fields that hold maps of text: each key is a field, `Meta[key]`.
+/// Fields that hold string maps. Each entry becomes a field such as `Meta[key]`.
 const MAPS: [&str; 7] =
     ["CanaryMeta", "Config", "Env", "GetterHeaders", "GetterOptions", "Meta", "TaggedAddresses"];
 
-/// The scalars and maps of an object, without some of them.
+/// Flattens the scalars and maps of an object, except those in `without`.
 pub(super) fn flat(value: &Value, without: &[&str]) -> Flat {
     let mut flat = Flat::new();
     for (name, value) in value.as_object().into_iter().flatten() {
@@ -42,7 +43,8 @@ pub(super) fn flat(value: &Value, without: &[&str]) -> Flat {
     flat
 }
 
-/// Some scalars of an object; those that JSON leaves out are zero.
+/// Flattens the listed scalars of an object. Each comes with the zero value to use if the JSON
+/// omits it.
 pub(super) fn named(value: &Value, fields: &[(&str, &str)]) -> Flat {
     if value.is_null() {
         return Flat::new();
@@ -54,7 +56,7 @@ pub(super) fn named(value: &Value, fields: &[(&str, &str)]) -> Flat {
     fields.iter().map(field).collect()
 }
 
-/// Everything in a free-form object: `args[0]`, `labels[0][k]`.
+/// Flattens a free-form object recursively, into names such as `args[0]` and `labels[0][k]`.
 pub(super) fn deep(value: &Value) -> Flat {
     let mut flat = Flat::new();
     for (name, value) in value.as_object().into_iter().flatten() {
@@ -89,7 +91,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// One field; none when nothing is to be shown.
+/// Compares one field. Returns `None` if it is unchanged and hidden.
 pub(super) fn field(name: &str, old: &str, new: &str, same: Same) -> Option<FieldDiff> {
     let kind = match (old, new) {
         (old, new) if old == new && same == Same::Hidden => return None,
@@ -102,7 +104,7 @@ pub(super) fn field(name: &str, old: &str, new: &str, same: Same) -> Option<Fiel
     Some(FieldDiff { kind, name: name.to_owned(), old, new, annotations: Vec::new() })
 }
 
-/// All fields, by name.
+/// Compares all fields, sorted by name.
 pub(super) fn fields(old: &Flat, new: &Flat, same: Same) -> Vec<FieldDiff> {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let value = |flat: &Flat, name: &String| flat.get(name).cloned().unwrap_or_default();
@@ -112,7 +114,8 @@ pub(super) fn fields(old: &Flat, new: &Flat, same: Same) -> Vec<FieldDiff> {
         .collect()
 }
 
-/// A block without blocks in it: its type follows from its fields. None when they are the same.
+/// Compares a block without nested blocks. The diff type follows from its fields. Returns `None` if
+/// they are unchanged.
 pub(super) fn simple(name: &str, old: &Flat, new: &Flat) -> Option<ObjectDiff> {
     let fields = fields(old, new, Same::Shown);
     let has = |kind: DiffType| fields.iter().any(|field| field.kind == kind);
@@ -126,12 +129,13 @@ pub(super) fn simple(name: &str, old: &Flat, new: &Flat) -> Option<ObjectDiff> {
     Some(ObjectDiff { kind, name: name.to_owned(), fields, objects: Vec::new() })
 }
 
-/// [`simple`] of all scalars of two objects.
+/// Applies [`simple`] to all scalars of two objects.
 pub(super) fn simple_of(name: &str, old: &Value, new: &Value) -> Option<ObjectDiff> {
     simple(name, &flat(old, &[]), &flat(new, &[]))
 }
 
-/// A block with blocks in it: its type follows from whether it was and is there. None when it is the same.
+/// Compares a block with nested blocks. The diff type follows from which sides exist. Returns
+/// `None` if it is unchanged.
 pub(super) fn block(
     name: &str,
     (old, new): (&Value, &Value),
@@ -146,7 +150,7 @@ pub(super) fn block(
     Some(ObjectDiff { kind, name: name.to_owned(), fields, objects: objects() })
 }
 
-/// What became of something that is not the same.
+/// Returns the diff type of two values that are known to differ.
 pub(super) fn kind(old: &Value, new: &Value) -> DiffType {
     match (old.is_null(), new.is_null()) {
         (true, true) => DiffType::None,
@@ -156,7 +160,7 @@ pub(super) fn kind(old: &Value, new: &Value) -> DiffType {
     }
 }
 
-/// A list of texts without order. None when there is nothing to show.
+/// Compares unordered string lists. Returns `None` if both are empty.
 pub(super) fn set(name: &str, old: &Value, new: &Value) -> Option<ObjectDiff> {
     let texts = |value: &Value| -> BTreeSet<String> {
         value.as_array().into_iter().flatten().map(text).collect()
@@ -179,12 +183,12 @@ pub(super) fn set(name: &str, old: &Value, new: &Value) -> Option<ObjectDiff> {
     Some(ObjectDiff { kind, name: name.to_owned(), fields, objects: Vec::new() })
 }
 
-/// The elements of a list.
+/// Returns the elements of an array, or none for any other value.
 pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Lists whose elements have no identity: those that are in one only are added or deleted.
+/// Compares lists whose elements have no identity. An element on one side only is added or deleted.
 pub(super) fn set_of(
     old: &Value,
     new: &Value,
@@ -201,7 +205,7 @@ pub(super) fn set_of(
     found
 }
 
-/// Lists whose elements are the same when their keys are; of equal keys the last counts.
+/// Compares lists whose elements are matched by key. The last duplicate key wins.
 pub(super) fn keyed<'a>(
     old: impl IntoIterator<Item = (&'a str, &'a Value)>,
     new: impl IntoIterator<Item = (&'a str, &'a Value)>,
@@ -215,7 +219,7 @@ pub(super) fn keyed<'a>(
     keys.into_iter().filter_map(|key| diff(value(&old, key), value(&new, key))).collect()
 }
 
-/// [`keyed`] by a field of the elements.
+/// Like [`keyed`], with a field of the elements as the key.
 pub(super) fn keyed_by(
     key: &str,
     old: &Value,
@@ -238,7 +242,7 @@ pub(super) fn keyed_by(
     )
 }
 
-/// Lists whose elements are the same when their places are.
+/// Compares lists whose elements are matched by position.
 pub(super) fn placed(
     old: &Value,
     new: &Value,

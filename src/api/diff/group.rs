@@ -1,4 +1,4 @@
-//! ◆ A group's fields and blocks.
+//! Diffs of task groups. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::field::{self, Same, block, deep, flat, simple};
 use super::{DiffType, ObjectDiff, TaskGroupDiff, job, name_of, network, service, task};
 
-/// Compares two groups; null for one that does not exist.
+/// Compares two groups. Null stands for a group that does not exist.
 pub(super) fn diff(name: &str, old: &Value, new: &Value) -> TaskGroupDiff {
     let hidden = ["Name", "MaxRunDuration"];
     let fields = field::fields(&flat(old, &hidden), &flat(new, &hidden), Same::Hidden);
@@ -55,7 +55,7 @@ fn tasks(old: &Value, new: &Value) -> Vec<super::TaskDiff> {
 }
 
 fn disconnect(old: &Value, new: &Value) -> Option<ObjectDiff> {
-    // Nomad: of all that may be absent, this one shows as "nil".
+    // Unlike other optional fields, Nomad shows an unset field of this block as "nil".
     let fields = [("LostAfter", ""), ("Reconcile", ""), ("Replace", ""), ("StopOnClientAfter", "")];
     simple("Disconnect", &field::named(old, &fields), &field::named(new, &fields))
 }

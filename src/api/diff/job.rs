@@ -1,4 +1,4 @@
-//! ◆ A job's own fields and blocks.
+//! Diffs of job-level fields and blocks. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::field::{self, Same, block, flat, placed, set, set_of, simple_of};
 use super::{DiffType, JobDiff, ObjectDiff, group, name_of};
 
-/// What the servers set themselves, and what identifies the job.
+/// Fields that identify the job or are set by the servers.
 const HIDDEN: [&str; 11] = [
     "ID",
     "Status",
@@ -22,7 +22,7 @@ const HIDDEN: [&str; 11] = [
     "Payload",
 ];
 
-/// Compares two jobs; null for one that does not exist.
+/// Compares two jobs. Null stands for a job that does not exist.
 pub(super) fn diff(id: String, old: &Value, new: &Value) -> JobDiff {
     let mut objects: Vec<ObjectDiff> = Vec::new();
     let blocks = set("Datacenters", &old["Datacenters"], &new["Datacenters"]);
@@ -43,7 +43,7 @@ pub(super) fn diff(id: String, old: &Value, new: &Value) -> JobDiff {
     JobDiff { kind, id, fields, objects, task_groups }
 }
 
-/// Constraints and affinities, which jobs, groups and tasks have.
+/// Compares the constraints and affinities of a job, group or task.
 pub(super) fn requirements(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     let mut found = set_of(&old["Constraints"], &new["Constraints"], |old, new| {
         simple_of("Constraint", old, new)
@@ -94,7 +94,7 @@ fn ui(old: &Value, new: &Value) -> Option<ObjectDiff> {
     )
 }
 
-/// Without what is the same.
+/// Drops the diff if nothing changed.
 pub(super) fn changed(diff: Option<ObjectDiff>) -> Vec<ObjectDiff> {
     diff.into_iter().filter(|diff| diff.kind != DiffType::None).collect()
 }

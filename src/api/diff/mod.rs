@@ -1,8 +1,10 @@
-//! ◆ What changes between two versions of a job, in the JSON that Nomad's clients read.
+//! Job diffs in the JSON format that Nomad's clients read.
 //!
-//! Works on the JSON of the nouns: fields are compared as text by name, objects by rules of their own
-//! ([`job`], [`group`], [`task`], [`service`]). Nomad: what it hides (spreads, `max_run_duration`,
-//! lifecycles …) is hidden here, too; such a change shows as `Edited` with nothing beneath.
+//! Jobs are compared as JSON: fields by name and string value, blocks by rules in `job`, `group`,
+//! `task` and `service`. Fields that Nomad omits from diffs (spreads, `max_run_duration`,
+//! lifecycles and others) are omitted here too. Such a change appears as `Edited` without details.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +23,16 @@ pub mod text;
 
 pub use annotate::annotate;
 
-/// What became of something.
+/// Type of a change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiffType {
-    /// It is new.
+    /// Present only in the new version.
     Added,
-    /// It is gone.
+    /// Present only in the old version.
     Deleted,
-    /// It, or something in it, is another.
+    /// Changed, directly or in a nested block.
     Edited,
-    /// It is the same.
+    /// Unchanged.
     #[default]
     None,
 }
@@ -39,19 +41,19 @@ pub enum DiffType {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobDiff {
-    /// What became of it.
+    /// Type of the change.
     #[serde(rename = "Type")]
     pub kind: DiffType,
-    /// The job.
+    /// Job ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its fields.
+    /// Field diffs.
     #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
-    /// Its blocks.
+    /// Block diffs.
     #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
-    /// Its groups, by name.
+    /// Group diffs, sorted by name.
     #[serde(with = "go_json")]
     pub task_groups: Vec<TaskGroupDiff>,
 }
@@ -60,21 +62,22 @@ pub struct JobDiff {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskGroupDiff {
-    /// What became of it.
+    /// Type of the change.
     #[serde(rename = "Type")]
     pub kind: DiffType,
-    /// Its name.
+    /// Group name.
     pub name: String,
-    /// Its fields.
+    /// Field diffs.
     #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
-    /// Its blocks.
+    /// Block diffs.
     #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
-    /// Its tasks, by name.
+    /// Task diffs, sorted by name.
     #[serde(with = "go_json")]
     pub tasks: Vec<TaskDiff>,
-    /// How many allocations what happens to: `create`, `destroy`, `in-place update` … None where no plan was made.
+    /// Allocation counts by planned action, such as `create`, `destroy` or `in-place update`.
+    /// `None` without a plan.
     pub updates: Option<BTreeMap<String, u64>>,
 }
 
@@ -82,18 +85,18 @@ pub struct TaskGroupDiff {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskDiff {
-    /// What became of it.
+    /// Type of the change.
     #[serde(rename = "Type")]
     pub kind: DiffType,
-    /// Its name.
+    /// Task name.
     pub name: String,
-    /// Its fields.
+    /// Field diffs.
     #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
-    /// Its blocks.
+    /// Block diffs.
     #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
-    /// `forces create/destroy update` …
+    /// Effects of the change, such as `forces create/destroy update`.
     #[serde(with = "go_json")]
     pub annotations: Vec<String>,
 }
@@ -102,15 +105,15 @@ pub struct TaskDiff {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ObjectDiff {
-    /// What became of it.
+    /// Type of the change.
     #[serde(rename = "Type")]
     pub kind: DiffType,
-    /// What it is.
+    /// Block type.
     pub name: String,
-    /// Its fields.
+    /// Field diffs.
     #[serde(with = "go_json")]
     pub fields: Vec<FieldDiff>,
-    /// Blocks in it.
+    /// Diffs of nested blocks.
     #[serde(with = "go_json")]
     pub objects: Vec<ObjectDiff>,
 }
@@ -119,21 +122,21 @@ pub struct ObjectDiff {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FieldDiff {
-    /// What became of it.
+    /// Type of the change.
     #[serde(rename = "Type")]
     pub kind: DiffType,
-    /// Its name.
+    /// Field name.
     pub name: String,
-    /// Its old value as text; empty when it had none.
+    /// Old value as a string. Empty if it was unset.
     pub old: String,
-    /// Its new value as text; empty when it has none.
+    /// New value as a string. Empty if it is unset.
     pub new: String,
-    /// `forces create`, `forces destroy`.
+    /// Effects of the change: `forces create` or `forces destroy`.
     #[serde(with = "go_json")]
     pub annotations: Vec<String>,
 }
 
-/// Compares two versions of one job; `None` for a job that does not exist.
+/// Compares two versions of a job. `None` stands for a job that does not exist.
 pub fn between(old: Option<&stead_model::Job>, new: Option<&stead_model::Job>) -> JobDiff {
     let value = |job: Option<&stead_model::Job>| {
         job.and_then(|job| serde_json::to_value(job).ok()).unwrap_or_default()
@@ -142,7 +145,7 @@ pub fn between(old: Option<&stead_model::Job>, new: Option<&stead_model::Job>) -
     job::diff(id, &value(old), &value(new))
 }
 
-/// As [`between`], without what is the same: how versions of a job are listed.
+/// Like [`between`], but omits unchanged fields and blocks. Used for the version history.
 pub fn between_versions(old: &stead_model::Job, new: &stead_model::Job) -> JobDiff {
     let mut diff = between(Some(old), Some(new));
     shorten(&mut diff.fields, &mut diff.objects);
@@ -163,7 +166,7 @@ fn shorten(fields: &mut Vec<FieldDiff>, objects: &mut Vec<ObjectDiff>) {
     }
 }
 
-/// The name of an element of a list.
+/// Returns the `Name` field of a list element.
 fn name_of(value: &Value) -> &str {
     value["Name"].as_str().unwrap_or_default()
 }

@@ -1,11 +1,11 @@
-//! ◆ Networks and ports.
+//! Diffs of networks and ports. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 
 use super::ObjectDiff;
 use super::field::{Flat, block, deep, named, set_of, simple};
 
-/// Networks have no names: one that changed is deleted and added.
+/// Networks have no names, so a changed network appears as deleted and added.
 pub(super) fn networks(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     set_of(old, new, network)
 }
@@ -41,7 +41,7 @@ fn dynamic(port: &Value) -> Flat {
     named(port, &[("HostNetwork", ""), ("Label", ""), ("To", "0")])
 }
 
-/// Lists are shown joined, and empty ones not at all.
+/// Joins each list with commas and omits empty lists.
 fn dns(value: &Value) -> Flat {
     let mut flat = Flat::new();
     for name in ["Options", "Searches", "Servers"] {

@@ -1,4 +1,4 @@
-//! ◆ Services, checks and Consul Connect.
+//! Diffs of services, checks and Consul Connect. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use super::field::{
 use super::job::changed;
 use super::{DiffType, ObjectDiff, task};
 
-/// Services have no identity of their own: each old one is matched with the new one most like it.
+/// Services have no identity, so each old service is matched with the most similar new one.
 pub(super) fn services(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     let (old, new) = (items(old), items(new));
     if let ([old], [new]) = (old, new) {
@@ -30,7 +30,8 @@ pub(super) fn services(old: &Value, new: &Value) -> Vec<ObjectDiff> {
     found
 }
 
-/// Nomad: a name counts three, a port two, the place one; three are needed.
+/// Uses Nomad's scoring: 3 for the same name, 2 for the same port and 1 for the same position. A
+/// match needs 3.
 fn most_alike(at: usize, one: &Value, others: &[Value], taken: &[bool]) -> Option<usize> {
     let score = |place: usize, other: &Value| {
         let same = |field: &str| one[field] == other[field];
@@ -98,7 +99,7 @@ fn sidecar(old: &Value, new: &Value) -> Option<ObjectDiff> {
         (old, new),
         |value| flat(value, &["Meta"]),
         || {
-            // Nomad: says nothing of the sidecar's tags.
+            // Nomad omits the sidecar's tags.
             let mut found: Vec<_> = proxy(&old["Proxy"], &new["Proxy"]).into_iter().collect();
             found.extend(simple("Meta", &deep(&old["Meta"]), &deep(&new["Meta"])));
             found
@@ -115,7 +116,7 @@ fn proxy(old: &Value, new: &Value) -> Option<ObjectDiff> {
             let mut found = set_of(&old["Upstreams"], &new["Upstreams"], upstream);
             found.extend(expose(&old["Expose"], &new["Expose"]));
             let (before, after) = (&old["TransparentProxy"], &new["TransparentProxy"]);
-            // Nomad: shown also when there is none.
+            // Nomad includes this block even if it is unset.
             let kind = if before == after { DiffType::None } else { kind(before, after) };
             let same = if before == after { Same::Hidden } else { Same::Shown };
             let fields = fields(&deep(before), &deep(after), same);
@@ -153,7 +154,7 @@ fn expose(old: &Value, new: &Value) -> Option<ObjectDiff> {
 }
 
 fn sidecar_task(old: &Value, new: &Value) -> Option<ObjectDiff> {
-    // Nomad: times are not among its fields.
+    // Nomad omits the durations.
     let hidden = ["KillTimeout", "ShutdownDelay", "Config"];
     let mut diff = block(
         "SidecarTask",

@@ -1,4 +1,4 @@
-//! ◆ A task's fields and blocks.
+//! Diffs of tasks. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::field::{self, Flat, Same, block, deep, flat, keyed_by, placed, set, s
 use super::job::changed;
 use super::{DiffType, ObjectDiff, TaskDiff, job, network, service};
 
-/// Compares two tasks; null for one that does not exist.
+/// Compares two tasks. Null stands for a task that does not exist.
 pub(super) fn diff(name: &str, old: &Value, new: &Value) -> TaskDiff {
     let hidden = ["Name", "Config"];
     let fields = field::fields(&flat(old, &hidden), &flat(new, &hidden), Same::Hidden);
@@ -44,7 +44,7 @@ fn artifact(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block("Artifact", (old, new), |value| flat(value, &[]), Vec::new)
 }
 
-/// What a task asks for; also a sidecar's.
+/// Compares the resources of a task or sidecar.
 pub(super) fn resources(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Resources",
@@ -67,7 +67,7 @@ pub(super) fn resources(old: &Value, new: &Value) -> Option<ObjectDiff> {
     )
 }
 
-/// An identity of a task or service.
+/// Compares an identity of a task or service.
 pub(super) fn identity(old: &Value, new: &Value) -> Option<ObjectDiff> {
     block(
         "Identity",
@@ -83,7 +83,7 @@ fn template(old: &Value, new: &Value) -> Option<ObjectDiff> {
         (old, new),
         |value| flat(value, &[]),
         || {
-            // Nomad: its `wait` carries the name of the template.
+            // Nomad names the nested `wait` block "Template" too.
             let wait = |value: &Value| -> Flat { flat(&value["Wait"], &[]) };
             let mut found: Vec<ObjectDiff> =
                 simple("Template", &wait(old), &wait(new)).into_iter().collect();

@@ -1,19 +1,22 @@
-//! ◆ A difference as people read it: `job plan`.
+//! Human-readable diffs, as printed by `job plan`.
 //!
-//! Nomad: markers are two or four wide with their blank, names are aligned behind the widest marker of
-//! their block, and a closing brace stands below the name of what it closes.
+//! The layout is Nomad's. A marker is two or four columns wide, including its space. Names are
+//! aligned after the widest marker in their block, and a closing brace is aligned with the block's
+//! name.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
 use super::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
 use crate::number::quote;
 
-/// How parts of the text are marked.
+/// Color mode of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Color {
-    /// Not at all.
+    /// Plain text.
     Off,
-    /// With ANSI escapes.
+    /// ANSI escape sequences.
     On,
 }
 
@@ -70,7 +73,7 @@ impl Color {
     }
 }
 
-/// The width of a marker with its blank.
+/// Returns the width of a marker, including its space.
 fn width(kind: DiffType) -> usize {
     match kind {
         DiffType::Added | DiffType::Deleted => 2,
@@ -83,8 +86,8 @@ fn widest(kinds: impl Iterator<Item = DiffType>) -> usize {
     kinds.map(width).max().unwrap_or_default()
 }
 
-/// The whole difference, without line breaks at its end. `verbose` also shows what is in new and deleted
-/// groups and tasks.
+/// Formats a job diff, without a trailing newline. `verbose` also prints the contents of added and
+/// deleted groups and tasks.
 pub fn job(diff: &JobDiff, color: Color, verbose: bool) -> String {
     let mut out = Writer { color, verbose, text: String::new() };
     let name = color.paint(BOLD, &format!("Job: {}", quote(&diff.id)));
@@ -114,7 +117,7 @@ impl Writer {
         self.text.push('\n');
     }
 
-    #[expect(clippy::unused_self, reason = "reads as a question to the writer")]
+    #[expect(clippy::unused_self, reason = "keeps the call sites uniform with the other methods")]
     fn widest_in(&self, fields: &[FieldDiff], objects: &[ObjectDiff]) -> usize {
         widest(fields.iter().map(|f| f.kind).chain(objects.iter().map(|o| o.kind)))
     }
@@ -126,7 +129,7 @@ impl Writer {
         let updates: Vec<String> =
             updates.map(|(name, count)| self.color.update(name, *count)).collect();
         if !updates.is_empty() {
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             write!(line, " ({})", updates.join(", ")).unwrap_or_default();
         }
         self.line(&line);

@@ -1,4 +1,4 @@
-//! ◆ Whether an object matches an expression.
+//! Evaluation of filter expressions. Pure: no I/O, clock or randomness.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -9,29 +9,28 @@ use super::schema::{Member, Shape};
 use super::{Collection, Expression, Match, Operator, Selector};
 use crate::{number, regexp};
 
-/// Why an expression cannot be asked of an object. The texts are those of the library that Nomad uses.
+/// An evaluation error. The messages are those of `go-bexpr`, except for `TooLong`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EvalError {
-    /// A path leads nowhere.
+    /// A selector does not resolve.
     #[error("error finding value in datum: {0}")]
     Path(String),
-    /// The literal is not of the kind of what it is compared with.
+    /// A literal does not have the type of the value that it is compared with.
     #[error("error getting match value in expression: {0}")]
     Literal(String),
-    /// It is too dear.
+    /// The evaluation budget is exhausted.
     #[error(
         "the filter takes too long for this list; narrow it with `prefix` or `namespace`, or compare with `==` instead of `matches`"
     )]
     TooLong,
-    /// The operator does not apply.
+    /// The operator does not apply to the value's type.
     #[error("{0}")]
     Operator(String),
 }
 
-/// Steps that it takes to read a regular expression.
+/// Cost of compiling a regular expression, in steps.
 const PATTERN: u64 = 100;
 
-/// Whether `object` matches.
 pub(super) fn matches(
     expression: &Expression,
     object: &Value,
@@ -41,14 +40,14 @@ pub(super) fn matches(
     Scope { object, shape, names: HashMap::new(), steps }.ask(expression)
 }
 
-/// What a name inside `any … { }` stands for.
+/// The value bound to a name inside `any … { }` or `all … { }`.
 #[derive(Clone)]
 enum Bound {
-    /// A place in the object.
+    /// A path in the object.
     Path(Vec<String>),
-    /// A key of a map.
+    /// A map key.
     Key(String),
-    /// A position in a list.
+    /// A list index.
     Index(usize),
 }
 
@@ -59,14 +58,14 @@ struct Scope<'v> {
     steps: &'v Cell<u64>,
 }
 
-/// What a selector leads to.
+/// The result of resolving a selector.
 enum Found<'v> {
     Value(&'v Value, &'v Shape),
     Key(String),
     Index(usize),
-    /// A map's key that is not there.
+    /// A key that the map does not have.
     Missing,
-    /// A field whose value is zero.
+    /// A struct field that the JSON omits because it is zero.
     LeftOut,
 }
 
@@ -88,7 +87,7 @@ impl<'v> Scope<'v> {
         }
     }
 
-    /// Whether one of the terms is `wanted`; those behind it are not asked.
+    /// Returns whether any term evaluates to `expected`. Short-circuits.
     fn any_is(&self, terms: &[Expression], wanted: bool) -> Result<bool, EvalError> {
         for term in terms {
             if self.ask(term)? == wanted {
@@ -98,7 +97,8 @@ impl<'v> Scope<'v> {
         Ok(false)
     }
 
-    /// The path of a selector, with bound names put in; or what a name alone stands for.
+    /// Returns the selector's path with bound names substituted, or as `Err` the key or index that
+    /// it names.
     fn resolve(&self, selector: &Selector) -> Result<Vec<String>, Found<'v>> {
         let (Some(first), false) = (selector.parts.first(), selector.pointer) else {
             return Ok(selector.parts.clone());
@@ -206,7 +206,7 @@ fn not_a_collection(collection: &Collection) -> EvalError {
     EvalError::Operator(format!("{} is not a list or a map", collection.selector.text()))
 }
 
-/// Of a field that JSON leaves out because it is zero.
+/// Evaluates a match against a field that the JSON omits because it is zero.
 fn left_out(one: &Match) -> Result<bool, EvalError> {
     let zero = ["", "0", "false"].contains(&one.value.as_str());
     Ok(match one.operator {
@@ -238,8 +238,8 @@ fn apply(one: &Match, value: &Value, shape: &Shape) -> Result<bool, EvalError> {
     }
 }
 
-/// Whether a primitive equals a literal; none for what is no primitive.
-#[expect(clippy::float_cmp, reason = "the literal says exactly which number is meant")]
+/// Compares a primitive with a literal. Returns `None` if `value` is not a primitive.
+#[expect(clippy::float_cmp, reason = "go-bexpr compares floats exactly")]
 fn primitive(literal: &str, value: &Value, shape: &Shape) -> Option<Result<bool, EvalError>> {
     let wrong = |error: number::ParseError| EvalError::Literal(error.to_string());
     Some(match shape.kind(value) {

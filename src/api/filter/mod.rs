@@ -1,8 +1,11 @@
-//! ◆ Filter expressions of list queries: `Status == "running" and "ops" in Meta`, as go-bexpr reads them.
+//! Filter expressions of list queries, compatible with `go-bexpr`:
+//! `Status == "running" and "ops" in Meta`.
 //!
-//! [`Filter::parse`] reads an expression once; [`Filter::matches`] asks it of each object. An object is JSON;
-//! its [`Shape`] tells what JSON does not: whether something is a struct (an unknown field is an error)
-//! or a map (a missing key is not), and of what kind `null` is.
+//! [`Filter::parse`] parses an expression once and [`Filter::matches`] evaluates it for each JSON
+//! object. A [`FieldType`] supplies the type information that JSON lacks: the type of a `null`, and
+//! whether an object is a struct (an unknown field is an error) or a map (a missing key is not).
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod eval;
 mod parse;
@@ -15,24 +18,24 @@ pub use parse::ParseError;
 pub use schema::Shape;
 use serde_json::Value;
 
-/// Steps that one expression may take over all objects: about a second of work.
+/// Evaluation budget of one filter across all objects. About one second of CPU time.
 const STEPS: u64 = 10_000_000;
 
-/// A filter expression that was read.
+/// A parsed filter expression.
 #[derive(Debug)]
 pub struct Filter {
     expression: Expression,
-    /// So many steps are left.
+    /// Remaining evaluation budget.
     steps: Cell<u64>,
 }
 
 impl Filter {
-    /// Reads an expression.
+    /// Parses an expression.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         Ok(Self { expression: parse::parse(text)?, steps: Cell::new(STEPS) })
     }
 
-    /// Whether an object matches.
+    /// Returns whether `object` matches. Each call uses up part of the filter's evaluation budget.
     pub fn matches(&self, object: &Value, shape: &Shape) -> Result<bool, EvalError> {
         eval::matches(&self.expression, object, shape, &self.steps)
     }
@@ -47,7 +50,7 @@ enum Expression {
     Collection(Collection),
 }
 
-/// `selector operator value`; operators on a selector alone have no value.
+/// `selector operator value`. The value is empty for unary operators.
 #[derive(Debug, Clone, PartialEq)]
 struct Match {
     selector: Selector,
@@ -60,7 +63,7 @@ struct Match {
 struct Collection {
     all: bool,
     selector: Selector,
-    /// One name stands for the element of a list and for the key of a map.
+    /// Without a second name, this is bound to the element of a list or the key of a map.
     first: String,
     second: Option<String>,
     inner: Box<Expression>,
@@ -74,7 +77,7 @@ struct Selector {
 }
 
 impl Selector {
-    /// As error texts show it.
+    /// Formats the selector for error messages.
     fn text(&self) -> String {
         if self.pointer { format!("/{}", self.parts.join("/")) } else { self.parts.join(".") }
     }
@@ -95,7 +98,7 @@ enum Operator {
 }
 
 impl Operator {
-    /// What it says of something that is not there.
+    /// Returns the result of the operator for a missing value.
     fn of_nothing(self) -> bool {
         match self {
             Self::NotEqual | Self::NotIn | Self::NotMatches | Self::IsEmpty | Self::IsNil => true,

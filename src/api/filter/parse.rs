@@ -1,20 +1,19 @@
-//! ◆ Text → expression. Errors have the words of the library that Nomad uses, whose clients show them:
-//! what was expected at the farthest place that was reached.
+//! Parser of filter expressions. Errors use the wording of `go-bexpr`, which Nomad's clients print:
+//! they list the tokens expected at the farthest position reached.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use super::{Collection, Expression, Match, Operator, Selector};
 
-/// How deep expressions may nest.
 const DEEPEST: usize = 100;
 
-/// Why text is no filter expression, and where.
+/// A syntax error in a filter expression, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseError(String);
 
-/// Reads an expression.
 pub(super) fn parse(text: &str) -> Result<Expression, ParseError> {
     let mut parser = Parser { text, ..Parser::default() };
     parser.space();
@@ -32,7 +31,7 @@ pub(super) fn parse(text: &str) -> Result<Expression, ParseError> {
     }
 }
 
-/// A place in the text: byte offset, shown with line and column.
+/// A byte offset in the source, displayed with its line and column.
 struct Place<'a>(&'a str, usize);
 
 impl fmt::Display for Place<'_> {
@@ -61,7 +60,7 @@ impl<'a> Parser<'a> {
         self.text.get(self.at..).unwrap_or_default()
     }
 
-    /// Notes that `what` was expected here and not found.
+    /// Records that `token` was expected at the current position.
     fn expected(&mut self, what: &'static str) {
         if self.at > self.farthest {
             self.farthest = self.at;
@@ -72,7 +71,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// An error that no other way of reading undoes.
+    /// Records an error that backtracking does not discard.
     fn fail(&mut self, at: usize, rule: &str, why: &str) {
         let text = format!("{}: rule \"{rule}\": {why}", Place(self.text, at));
         if !self.errors.contains(&text) {
@@ -82,7 +81,7 @@ impl<'a> Parser<'a> {
 
     fn error(&self) -> ParseError {
         if self.deep {
-            return ParseError(format!("more than {DEEPEST} expressions inside each other"));
+            return ParseError(format!("expression is nested more than {DEEPEST} levels deep"));
         }
         if !self.errors.is_empty() {
             return ParseError(self.errors.join("\n"));
@@ -98,7 +97,7 @@ impl<'a> Parser<'a> {
         ParseError(format!("{place}: no match found, expected: {list}"))
     }
 
-    /// A literal; `shown` is how errors show it.
+    /// Consumes a literal. `label` describes it in errors.
     fn literal(&mut self, text: &str, shown: &'static str) -> bool {
         if self.rest().starts_with(text) {
             self.at += text.len();
@@ -108,7 +107,7 @@ impl<'a> Parser<'a> {
         false
     }
 
-    /// A character of a class.
+    /// Consumes one character of a class.
     fn class(&mut self, is_in: impl Fn(char) -> bool, shown: &'static str) -> bool {
         match self.rest().chars().next() {
             Some(c) if is_in(c) => {
@@ -122,14 +121,14 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// White space, if any; whether there was some.
+    /// Skips whitespace and returns whether there was any.
     fn space(&mut self) -> bool {
         let start = self.at;
         while self.class(|c| " \t\r\n".contains(c), SPACE) {}
         self.at > start
     }
 
-    /// Runs `read` and goes back when it fails.
+    /// Runs `read` and backtracks if it fails.
     fn attempt<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let start = self.at;
         let found = read(self);
@@ -139,7 +138,7 @@ impl<'a> Parser<'a> {
         found
     }
 
-    /// ` word ` with white space on both sides.
+    /// Consumes a keyword with whitespace on both sides.
     fn word(&mut self, word: &'static str, shown: &'static str) -> Option<()> {
         (self.space() && self.literal(word, shown) && self.space()).then_some(())
     }
@@ -234,7 +233,7 @@ impl<'a> Parser<'a> {
         Some(Expression::Collection(Collection { all, selector, first, second, inner }))
     }
 
-    /// A name that an element is bound to.
+    /// Parses a binding name.
     fn name(&mut self) -> Option<String> {
         if self.literal("_", "\"_\"") {
             return Some("_".to_owned());
@@ -265,7 +264,7 @@ impl<'a> Parser<'a> {
         found
     }
 
-    /// `contains`, `matches` and their opposites.
+    /// Parses `contains`, `matches` and their negations.
     fn text_operator(&mut self) -> Option<Operator> {
         self.space().then_some(())?;
         let not =
@@ -280,7 +279,7 @@ impl<'a> Parser<'a> {
         self.space().then_some(operator)
     }
 
-    /// `is empty`, `is nil` and their opposites.
+    /// Parses `is empty`, `is nil` and their negations.
     fn state_operator(&mut self) -> Option<Operator> {
         self.word("is", "\"is\"")?;
         let not =
@@ -329,7 +328,7 @@ impl<'a> Parser<'a> {
         Some(Selector { parts, pointer: false })
     }
 
-    /// `"/Meta/owner"`.
+    /// Parses a JSON pointer such as `"/Meta/owner"`.
     fn pointer(&mut self) -> Option<Selector> {
         let body = self.rest().strip_prefix("\"/")?;
         let known = |c: char| c.is_alphanumeric() || "-_.~:|/".contains(c);
@@ -339,7 +338,7 @@ impl<'a> Parser<'a> {
         Some(Selector { parts: body[..end].split('/').map(unescape).collect(), pointer: true })
     }
 
-    /// `.name`, `.0` or `["name"]`.
+    /// Parses `.name`, `.0` or `["name"]`.
     fn part(&mut self) -> Option<String> {
         if self.literal(".", "\".\"") {
             if let Some(name) = self.attempt(Self::identifier) {
@@ -365,7 +364,7 @@ impl<'a> Parser<'a> {
     }
 
     fn value(&mut self) -> Option<String> {
-        // A bare word may look like a selector; its text is the value.
+        // A bare word has the syntax of a selector, but its source text is the value.
         let start = self.at;
         if self.rest().chars().next().is_some_and(|c| c.is_ascii_alphabetic()) {
             self.selector()?;
@@ -422,7 +421,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The escapes of a Go string; a line break is an error.
+/// Resolves Go string escapes. Returns `None` for an invalid escape or a raw newline.
 fn unquote(body: &str) -> Option<String> {
     let mut text = String::with_capacity(body.len());
     let mut chars = body.chars();

@@ -1,37 +1,38 @@
-//! ◆ What JSON does not tell about an object: which of its objects are maps, and of what kind things are.
+//! Type information that JSON lacks: which objects are maps, and the Go kind of each value.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// The type of a value.
+/// The Go type of a value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Shape {
-    /// A truth value.
+    /// A boolean.
     Bool,
     /// A signed integer.
     Int,
     /// An unsigned integer.
     Uint,
-    /// A floating point number.
+    /// A floating-point number.
     Float,
-    /// Text.
+    /// A string.
     Text,
-    /// A list.
+    /// A slice.
     List(Box<Shape>),
-    /// A map from text.
+    /// A map with string keys.
     Map(Box<Shape>),
-    /// A struct: other fields are errors.
+    /// A struct. Selecting any other field is an error.
     Struct(BTreeMap<String, Shape>),
-    /// May be `null`.
+    /// A value that may be `null`.
     Optional(Box<Shape>),
-    /// As the value looks; objects are maps.
+    /// Inferred from the value. Objects are maps.
     Free,
-    /// As the value looks; objects are structs unless their field is known to hold a map.
+    /// Inferred from the value. Objects are structs, except in fields known to hold a map.
     Noun,
 }
 
-/// Fields of Nomad's nouns that hold maps.
+/// Fields of Nomad's API objects that hold maps.
 const MAPS: &[&str] = &[
     "Args",
     "Attributes",
@@ -70,7 +71,7 @@ const MAPS: &[&str] = &[
     "Volumes",
 ];
 
-/// Fields that a noun has although its JSON leaves them out when they are empty.
+/// Fields that exist although the JSON omits them when they are empty.
 const OMITTED: &[&str] = &[
     "AllocStates",
     "AllocatedResources",
@@ -110,14 +111,14 @@ const OMITTED: &[&str] = &[
     "WaitUntil",
 ];
 
-/// A field of a struct or a key of a map.
+/// The result of looking up a struct field or map key.
 pub(super) enum Member<'v, 's> {
     Found(&'v Value, &'s Shape),
-    /// A map has no such key.
+    /// The map has no such key.
     NoKey,
-    /// A struct has such a field, and its JSON leaves it out.
+    /// The struct has the field, but the JSON omits it.
     LeftOut,
-    /// A struct has no such field.
+    /// The struct has no such field.
     NoField,
 }
 
@@ -125,7 +126,7 @@ static FREE: Shape = Shape::Free;
 static NOUN: Shape = Shape::Noun;
 
 impl Shape {
-    /// Without the wrapping of what may be `null`.
+    /// Strips `Optional` wrappers.
     pub(super) fn settled(&self) -> &Self {
         match self {
             Self::Optional(inner) => inner.settled(),
@@ -133,7 +134,7 @@ impl Shape {
         }
     }
 
-    /// Go's kind of a value of this shape, as error texts name it.
+    /// Returns the Go kind of `value`, as named in error messages.
     pub(super) fn kind(&self, value: &Value) -> &'static str {
         match self {
             Self::Optional(_) if value.is_null() => "invalid",
@@ -160,7 +161,7 @@ impl Shape {
         }
     }
 
-    /// Go's name of the type, as error texts name it.
+    /// Returns the Go type name, as used in error messages.
     pub(super) fn type_name(&self, value: &Value) -> String {
         match self.settled() {
             Self::List(inner) => format!("[]{}", inner.type_name(&Value::Null)),
@@ -175,7 +176,7 @@ impl Shape {
         }
     }
 
-    /// The shape of a list's elements.
+    /// Returns the element type of a list.
     pub(super) fn element(&self) -> &Self {
         match self.settled() {
             Self::List(inner) => inner,
@@ -184,7 +185,7 @@ impl Shape {
         }
     }
 
-    /// A field or key.
+    /// Looks up a field or key.
     pub(super) fn member<'v, 's>(&'s self, value: &'v Value, name: &str) -> Member<'v, 's> {
         let found = value.get(name);
         match (self.settled(), found) {
@@ -205,13 +206,13 @@ impl Shape {
         }
     }
 
-    /// Whether its members are keys that may be missing.
+    /// Returns whether members are keys, which may be missing.
     pub(super) fn is_map(&self) -> bool {
         matches!(self.settled(), Self::Map(_) | Self::Free)
     }
 }
 
-/// A map whose values are nouns again.
+/// Returns the type of a map whose values are API objects.
 fn map_of_nouns(value: &Value) -> &'static Shape {
     static MAP: std::sync::LazyLock<Shape> =
         std::sync::LazyLock::new(|| Shape::Map(Box::new(Shape::Noun)));

@@ -1,4 +1,5 @@
-//! ◆ Consul Connect as clients send it. Kept by the servers as given; read so that it can be checked.
+//! Consul Connect blocks as clients send them. They are decoded for validation, and stored as JSON.
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -23,7 +24,7 @@ macro_rules! wire {
 }
 
 wire! {
-    /// Exactly one of native, sidecar and gateway.
+    /// The `connect` block. Exactly one of native, sidecar and gateway must be set.
     struct ConsulConnect {
         native: bool,
         gateway: Option<Gateway>,
@@ -31,7 +32,7 @@ wire! {
         sidecar_task: Option<SidecarTask>,
     }
 
-    /// The service of a sidecar.
+    /// The `sidecar_service` block.
     struct SidecarService {
         tags: List<String>,
         port: String,
@@ -41,7 +42,7 @@ wire! {
         meta: Dict<String>,
     }
 
-    /// What replaces the defaults of a sidecar's task.
+    /// Overrides of the default sidecar task.
     struct SidecarTask {
         name: String,
         driver: String,
@@ -58,7 +59,7 @@ wire! {
         identities: List<WorkloadIdentity>,
     }
 
-    /// A proxy's own settings.
+    /// Settings of a sidecar proxy.
     struct Proxy {
         local_service_address: String,
         local_service_port: i64,
@@ -69,13 +70,13 @@ wire! {
         config: Option<Map<String, Value>>,
     }
 
-    /// Paths a proxy lets through.
+    /// Paths that a proxy exposes without mTLS.
     struct ExposeConfig {
         paths: List<ExposePath>,
         path: List<ExposePath>,
     }
 
-    /// A path a proxy lets through.
+    /// One exposed path.
     struct ExposePath {
         path: String,
         protocol: String,
@@ -83,7 +84,7 @@ wire! {
         listener_port: String,
     }
 
-    /// A service a proxy reaches.
+    /// An upstream service of a proxy.
     struct Upstream {
         destination_name: String,
         destination_namespace: String,
@@ -99,12 +100,12 @@ wire! {
         config: Option<Map<String, Value>>,
     }
 
-    /// How an upstream's gateway is used.
+    /// The mesh gateway mode of an upstream.
     struct MeshGateway {
         mode: String,
     }
 
-    /// Traffic a proxy takes without being asked.
+    /// Settings for redirecting traffic through the proxy.
     struct TransparentProxy {
         #[serde(rename = "UID")]
         uid: String,
@@ -119,7 +120,7 @@ wire! {
         no_dns: bool,
     }
 
-    /// A gateway of a mesh.
+    /// The `gateway` block.
     struct Gateway {
         proxy: Option<GatewayProxy>,
         ingress: Option<GatewayIngress>,
@@ -127,7 +128,7 @@ wire! {
         mesh: Option<GatewayMesh>,
     }
 
-    /// A gateway's proxy.
+    /// Proxy settings of a gateway.
     struct GatewayProxy {
         connect_timeout: Option<i64>,
         envoy_gateway_bind_tagged_addresses: bool,
@@ -138,21 +139,21 @@ wire! {
         config: Option<Map<String, Value>>,
     }
 
-    /// An address a gateway listens on.
+    /// A listen address of a gateway.
     struct GatewayBindAddress {
         name: String,
         address: String,
         port: i64,
     }
 
-    /// Traffic into the mesh.
+    /// An ingress gateway: traffic into the mesh.
     struct GatewayIngress {
         #[serde(rename = "TLS")]
         tls: Option<GatewayTls>,
         listeners: List<GatewayListener>,
     }
 
-    /// TLS of a gateway.
+    /// TLS settings of a gateway.
     struct GatewayTls {
         enabled: bool,
         #[serde(rename = "TLSMinVersion")]
@@ -164,13 +165,13 @@ wire! {
         sds: Option<GatewayTlsSds>,
     }
 
-    /// Certificates from elsewhere.
+    /// Certificates from a secret discovery service (SDS).
     struct GatewayTlsSds {
         cluster_name: String,
         cert_resource: String,
     }
 
-    /// A port of an ingress gateway.
+    /// A listener of an ingress gateway.
     struct GatewayListener {
         port: i64,
         protocol: String,
@@ -197,7 +198,7 @@ wire! {
         remove: List<String>,
     }
 
-    /// Traffic out of the mesh.
+    /// A terminating gateway: traffic out of the mesh.
     struct GatewayTerminating {
         services: List<LinkedService>,
     }
@@ -213,12 +214,12 @@ wire! {
         sni: String,
     }
 
-    /// Traffic between meshes.
+    /// A mesh gateway: traffic between meshes.
     struct GatewayMesh {}
 }
 
 impl ConsulConnect {
-    /// The servers' shape.
+    /// Converts to the JSON that the servers store.
     pub(super) fn canonical(mut self) -> Value {
         let task = self.sidecar_task.take().map(SidecarTask::canonical);
         if let Some(proxy) = self.sidecar_service.as_mut().and_then(|s| s.proxy.as_mut()) {

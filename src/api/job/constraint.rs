@@ -1,4 +1,4 @@
-//! ◆ Constraints, affinities and spreads as clients send them.
+//! Constraints, affinities and spreads as clients send them. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub struct Constraint {
     pub operand: String,
 }
 
-/// A wish.
+/// A weighted placement preference.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Affinity {
@@ -27,7 +27,7 @@ pub struct Affinity {
     pub weight: Option<i8>,
 }
 
-/// Spread allocations over the values of an attribute.
+/// Distributes allocations over the values of an attribute.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Spread {
@@ -36,7 +36,7 @@ pub struct Spread {
     pub spread_target: List<SpreadTarget>,
 }
 
-/// The share of allocations that one value should have.
+/// The target percentage of allocations for one attribute value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SpreadTarget {

@@ -1,4 +1,4 @@
-//! ◆ A task group as clients send it.
+//! Task groups as clients send them. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ pub struct TaskGroup {
     pub consul: Option<Consul>,
 }
 
-/// The disk a group's tasks share.
+/// Disk space shared by a group's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EphemeralDisk {
@@ -56,7 +56,7 @@ pub struct EphemeralDisk {
     pub size_mb: Option<i64>,
 }
 
-/// How a group or task may be scaled.
+/// The `scaling` block of a group or task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ScalingPolicy {
@@ -74,7 +74,7 @@ pub struct ScalingPolicy {
     pub modify_index: u64,
 }
 
-/// What the job says for all its groups.
+/// Job-level settings that groups inherit.
 pub(super) struct JobDefaults<'a> {
     pub(super) namespace: &'a str,
     pub(super) job: &'a str,
@@ -133,7 +133,7 @@ impl TaskGroup {
         let services = list(self.services, |service| service.canonical(owner));
         let tasks = list(self.tasks, |task| task.canonical(&restart, owner));
         let scaling = self.scaling.map(|scaling| scaling.canonical(owner, count));
-        // Nomad: a volume of a kind it does not know vanishes without a word.
+        // Nomad silently drops volumes of an unknown type.
         let volumes = self.volumes.unwrap_or_default().into_iter();
         let volumes = volumes.filter(|(_, v)| v.kind == "host" || v.kind == "csi");
         group::TaskGroup {
@@ -154,7 +154,7 @@ impl TaskGroup {
             services,
             shutdown_delay: self.shutdown_delay.map(Nanos),
             max_run_duration: self.max_run_duration.map(Nanos),
-            // Nomad: read, warned about and forgotten.
+            // Nomad warns about these fields and discards them.
             stop_after_client_disconnect: None,
             max_client_disconnect: None,
             prevent_reschedule_on_lost: false,

@@ -1,4 +1,5 @@
-//! ◆ Who a task is to others, as clients send it: identities, secrets, Vault, Consul.
+//! The `identity`, `secret`, `vault` and `consul` blocks as clients send them.
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -6,7 +7,7 @@ use stead_model::{Nanos, task};
 
 use super::{Dict, List};
 
-/// A token that tells others who a task is.
+/// A signed token that identifies a workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct WorkloadIdentity {
@@ -23,7 +24,7 @@ pub struct WorkloadIdentity {
     pub extra_claims: List<String>,
 }
 
-/// Where a task's Vault token comes from.
+/// Settings of a task's Vault token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Vault {
@@ -38,7 +39,7 @@ pub struct Vault {
     pub allow_token_expiration: Option<bool>,
 }
 
-/// Which Consul is meant.
+/// Selects a Consul cluster, namespace and partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Consul {
@@ -47,7 +48,7 @@ pub struct Consul {
     pub partition: String,
 }
 
-/// A secret a task refers to.
+/// A secret that a task references.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Secret {
@@ -76,7 +77,7 @@ impl WorkloadIdentity {
 }
 
 impl Vault {
-    /// The servers' shape; policies are legacy and dropped.
+    /// Converts to the JSON that the servers store. The legacy `policies` field is dropped.
     pub(super) fn canonical(self) -> Value {
         let text = |given: Option<String>, default: &str| given.unwrap_or_else(|| default.into());
         let mode = text(self.change_mode, "restart");
@@ -102,7 +103,7 @@ impl Consul {
 }
 
 impl Secret {
-    /// The servers' shape.
+    /// Converts to the JSON that the servers store.
     pub(super) fn canonical(self) -> Value {
         json!({
             "Name": self.name,

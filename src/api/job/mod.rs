@@ -1,7 +1,10 @@
-//! ◆ The job tree as clients send it: every field may be absent, `null` or in another case.
+//! The job tree as clients send it. Every field may be absent, `null` or in a different case.
 //!
-//! One file per noun. Writing a shape gives exactly what `job run -output` prints: every key, `null` where
-//! nothing was said. What each field means stands at the noun of the same name in [`crate::model`].
+//! There is one file per block type. Serializing a job gives exactly the output of
+//! `job run -output`: every key, with `null` for unset values. The fields are documented on the
+//! `model` types of the same name.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -36,9 +39,9 @@ pub use task::Task;
 
 use super::decode::{self, DecodeError};
 
-/// A list that may be absent.
+/// An optional list.
 pub type List<T> = Option<Vec<T>>;
-/// A map that may be absent.
+/// An optional map.
 pub type Dict<T> = Option<BTreeMap<String, T>>;
 
 /// A job as clients send it.
@@ -90,7 +93,7 @@ pub struct Job {
     pub version_tag: Option<JobVersionTag>,
 }
 
-/// A description and links for people.
+/// The `ui` block: a description and links.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobUi {
@@ -98,7 +101,7 @@ pub struct JobUi {
     pub links: List<JobUiLink>,
 }
 
-/// A link for people.
+/// A link in the `ui` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobUiLink {
@@ -107,7 +110,7 @@ pub struct JobUiLink {
     pub url: String,
 }
 
-/// A name that somebody gave a version.
+/// A user-assigned tag of a job version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobVersionTag {
@@ -117,8 +120,8 @@ pub struct JobVersionTag {
 }
 
 impl Job {
-    /// Reads a job, bare or inside `{"Job": …}`, as `-json` and the API take it. Keys it does not know are
-    /// dropped; the second value tells which.
+    /// Decodes a job, bare or wrapped in `{"Job": …}`, as accepted by `-json` and the API. Also
+    /// returns the paths of the unknown keys, which are dropped.
     pub fn decode(mut value: Value) -> Result<(Self, Vec<String>), DecodeError> {
         let wrapped = value.as_object_mut().and_then(|object| {
             let key = object.keys().find(|key| key.eq_ignore_ascii_case("job"))?.clone();
@@ -128,12 +131,12 @@ impl Job {
     }
 }
 
-/// The canonical form of each element.
+/// Canonicalizes each element of an optional list.
 fn list<T, U>(given: List<T>, canonical: impl FnMut(T) -> U) -> Vec<U> {
     given.unwrap_or_default().into_iter().map(canonical).collect()
 }
 
-/// The job type of that name.
+/// Parses a job type.
 pub(crate) fn job_type(name: &str) -> Option<JobType> {
     [JobType::Service, JobType::Batch, JobType::System, JobType::Sysbatch]
         .into_iter()
@@ -141,7 +144,8 @@ pub(crate) fn job_type(name: &str) -> Option<JobType> {
 }
 
 impl Job {
-    /// Every default filled in. A type that does not exist becomes `service`: [`super::admission`] refuses it.
+    /// Applies all defaults. An unknown job type becomes `service`; admission rejects it
+    /// separately.
     pub fn canonical(self, default_priority: i64) -> stead_model::Job {
         let or = |given: Option<String>, default: &str| {
             given.filter(|text| !text.is_empty()).unwrap_or_else(|| default.to_owned())
@@ -204,7 +208,7 @@ impl Job {
                     url: l.url,
                 }),
             }),
-            // Nomad: only Enterprise keeps it.
+            // Only Nomad Enterprise stores this field.
             consul_namespace: String::new(),
             vault_namespace: self.vault_namespace.unwrap_or_default(),
             nomad_token_id: String::new(),
@@ -218,7 +222,7 @@ impl Job {
     }
 }
 
-/// Nomad: of the job's own strategy only two fields are kept, and none for batch jobs.
+/// Nomad stores only two fields of the job-level update strategy, and none for batch jobs.
 fn legacy_update(
     kind: JobType,
     update: Option<UpdateStrategy>,

@@ -1,11 +1,11 @@
-//! ◆ Networks and ports as clients send them.
+//! Networks and ports as clients send them. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::network;
 
 use super::{Dict, List, list};
 
-/// A network a group or task asks for.
+/// The `network` block of a group or task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkResource {
@@ -26,7 +26,7 @@ pub struct NetworkResource {
     pub cni: Option<CniConfig>,
 }
 
-/// What a task's resolver is told.
+/// Resolver settings of a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DnsConfig {
@@ -42,7 +42,7 @@ pub struct CniConfig {
     pub args: Dict<String>,
 }
 
-/// A port.
+/// A static or dynamic port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Port {
@@ -57,7 +57,7 @@ impl NetworkResource {
     pub(super) fn canonical(self) -> network::NetworkResource {
         network::NetworkResource {
             mode: self.mode,
-            // Nomad: read and forgotten.
+            // Nomad discards this field.
             device: String::new(),
             cidr: self.cidr,
             ip: self.ip,

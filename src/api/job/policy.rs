@@ -1,11 +1,12 @@
-//! ◆ Policies of jobs and groups as clients send them. Durations are nanoseconds.
+//! Job and group policies as clients send them. Durations are in nanoseconds.
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::{JobType, Nanos, policy};
 
 use super::{Dict, List};
 
-/// How a change is rolled out.
+/// The `update` block: rolling updates and canaries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct UpdateStrategy {
@@ -20,7 +21,7 @@ pub struct UpdateStrategy {
     pub auto_promote: Option<bool>,
 }
 
-/// When a task that ended is started again.
+/// The `restart` block: restarts of an exited task on the same node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RestartPolicy {
@@ -31,7 +32,7 @@ pub struct RestartPolicy {
     pub render_templates: Option<bool>,
 }
 
-/// When a failed allocation is replaced.
+/// The `reschedule` block: replacement of a failed allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReschedulePolicy {
@@ -43,7 +44,7 @@ pub struct ReschedulePolicy {
     pub unlimited: Option<bool>,
 }
 
-/// How allocations leave a drained node.
+/// The `migrate` block: migration off a draining node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MigrateStrategy {
@@ -53,7 +54,7 @@ pub struct MigrateStrategy {
     pub healthy_deadline: Option<i64>,
 }
 
-/// What happens when a node is not heard of.
+/// The `disconnect` block: behaviour when a node misses its heartbeats.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DisconnectStrategy {
@@ -63,7 +64,7 @@ pub struct DisconnectStrategy {
     pub reconcile: Option<String>,
 }
 
-/// When a batch job is launched.
+/// The `periodic` block: the launch schedule of a batch job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PeriodicConfig {
@@ -75,7 +76,7 @@ pub struct PeriodicConfig {
     pub time_zone: Option<String>,
 }
 
-/// A job that is a template for dispatched ones.
+/// The `parameterized` block: makes the job a template for dispatch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ParameterizedJobConfig {
@@ -84,7 +85,7 @@ pub struct ParameterizedJobConfig {
     pub meta_optional: List<String>,
 }
 
-/// Enterprise; read so that it can be refused.
+/// Nomad Enterprise only. Decoded so that validation can reject it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Multiregion {
@@ -92,7 +93,7 @@ pub struct Multiregion {
     pub regions: List<MultiregionRegion>,
 }
 
-/// Enterprise.
+/// Nomad Enterprise only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MultiregionStrategy {
@@ -100,7 +101,7 @@ pub struct MultiregionStrategy {
     pub on_failure: Option<String>,
 }
 
-/// Enterprise.
+/// Nomad Enterprise only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MultiregionRegion {
@@ -120,7 +121,7 @@ fn nanos(given: Option<i64>, default: i64) -> Nanos {
 }
 
 impl UpdateStrategy {
-    /// What a job of type service or system gets when it says nothing.
+    /// Returns the defaults for service and system jobs.
     pub(super) fn standard() -> Self {
         Self {
             stagger: Some(30 * SECOND),
@@ -135,7 +136,7 @@ impl UpdateStrategy {
         }
     }
 
-    /// This one, and what it does not say from `base`.
+    /// Fills unset fields from `base`.
     pub(super) fn over(self, base: Self) -> Self {
         Self {
             stagger: self.stagger.or(base.stagger),
@@ -150,7 +151,8 @@ impl UpdateStrategy {
         }
     }
 
-    /// Whether it says nothing, or zero only. Nomad: groups do not inherit such a one.
+    /// Returns whether all fields are unset or zero. As in Nomad, groups do not inherit such a
+    /// strategy.
     pub(super) fn is_empty(&self) -> bool {
         let zero = |number: Option<i64>| number.unwrap_or_default() == 0;
         zero(self.stagger)
@@ -181,7 +183,7 @@ impl UpdateStrategy {
 }
 
 impl RestartPolicy {
-    /// What a group of a job of that type gets when it says nothing.
+    /// Returns the defaults for a job type.
     pub(super) fn standard(kind: JobType) -> Self {
         let (attempts, interval) = match kind {
             JobType::Service | JobType::System => (2, 30 * MINUTE),
@@ -196,7 +198,7 @@ impl RestartPolicy {
         }
     }
 
-    /// This one, and what it does not say from `base`.
+    /// Fills unset fields from `base`.
     pub(super) fn over(self, base: Self) -> Self {
         Self {
             attempts: self.attempts.or(base.attempts),
@@ -235,7 +237,7 @@ impl ReschedulePolicy {
         }
     }
 
-    /// This one, and what it does not say from `base`.
+    /// Fills unset fields from `base`.
     pub(super) fn over(self, base: Self) -> Self {
         Self {
             attempts: self.attempts.or(base.attempts),
@@ -261,7 +263,7 @@ impl ReschedulePolicy {
 }
 
 impl MigrateStrategy {
-    /// This one, and what it does not say from `base`.
+    /// Fills unset fields from `base`.
     pub(super) fn over(self, base: Self) -> Self {
         Self {
             max_parallel: self.max_parallel.or(base.max_parallel),

@@ -1,4 +1,4 @@
-//! ◆ What a task asks for, as clients send it.
+//! Task resources as clients send them. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::resources;
@@ -7,7 +7,7 @@ use super::constraint::{Affinity, Constraint};
 use super::network::NetworkResource;
 use super::{List, list};
 
-/// What a task asks for.
+/// The `resources` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Resources {
@@ -38,7 +38,7 @@ pub struct NumaResource {
     pub devices: List<String>,
 }
 
-/// Devices a task asks for.
+/// A `device` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RequestedDevice {
@@ -56,7 +56,7 @@ impl Resources {
             cores,
             memory_mb: self.memory_mb.unwrap_or(300),
             memory_max_mb: self.memory_max_mb.unwrap_or_default(),
-            // Nomad: a disk here is read and forgotten.
+            // Nomad discards task-level disk.
             disk_mb: 0,
             secrets_mb: self.secrets_mb.unwrap_or_default(),
             iops: self.iops.unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! ◆ Services and checks as clients send them.
+//! Services and checks as clients send them. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Nanos, service};
@@ -7,7 +7,7 @@ use super::connect::ConsulConnect;
 use super::identity::WorkloadIdentity;
 use super::{Dict, List, list};
 
-/// A service.
+/// The `service` block.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Service {
@@ -31,12 +31,12 @@ pub struct Service {
     pub provider: String,
     pub cluster: String,
     pub kind: String,
-    /// Servers show it; what clients send here is ignored.
+    /// Present in responses. Ignored in requests.
     #[serde(skip_serializing)]
     pub namespace: String,
 }
 
-/// Consul's weights of a service.
+/// Consul's load-balancing weights of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceWeights {
@@ -44,10 +44,10 @@ pub struct ServiceWeights {
     pub warning: i64,
 }
 
-/// How a service's health is checked.
+/// A health check of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_excessive_bools, reason = "Nomad's check has these flags")]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors Nomad's fields")]
 pub struct ServiceCheck {
     pub name: String,
     #[serde(rename = "Type")]
@@ -83,7 +83,7 @@ pub struct ServiceCheck {
     pub on_update: String,
 }
 
-/// When a failing check restarts the task.
+/// The `check_restart` block: restarts the task when a check keeps failing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CheckRestart {
@@ -92,7 +92,7 @@ pub struct CheckRestart {
     pub ignore_warnings: bool,
 }
 
-/// Whose service it is: names that a service's name may refer to.
+/// The job, group and task of a service, which its name may interpolate.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Owner<'a> {
     pub(super) namespace: &'a str,
@@ -102,7 +102,7 @@ pub(super) struct Owner<'a> {
 }
 
 impl Owner<'_> {
-    /// The owner's part of an identity's name.
+    /// Returns the task name, or `group` for a group service.
     fn label(&self) -> &str {
         self.task.unwrap_or("group")
     }
@@ -220,7 +220,8 @@ impl ServiceCheck {
 }
 
 impl CheckRestart {
-    /// A check's own, and what it does not say from the service's.
+    /// Merges a check's `check_restart` with that of its service. The check's fields take
+    /// precedence.
     fn canonical(own: Option<Self>, service: Option<&Self>) -> Option<service::CheckRestart> {
         let own = own.or_else(|| service.cloned())?;
         let base = service.cloned().unwrap_or_default();
@@ -232,7 +233,8 @@ impl CheckRestart {
     }
 }
 
-/// `x-some-name` as Go writes header names: `X-Some-Name`. Names with other characters stay as they are.
+/// Canonicalizes a header name like Go: `x-some-name` becomes `X-Some-Name`. A name with invalid
+/// characters is unchanged.
 fn canonical_header(name: &str) -> String {
     if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b)) {
         return name.to_owned();

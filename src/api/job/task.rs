@@ -1,4 +1,4 @@
-//! ◆ A task as clients send it.
+//! Tasks as clients send them. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -14,7 +14,7 @@ use super::template::{TaskArtifact, Template};
 use super::volume::VolumeMount;
 use super::{Dict, List, list};
 
-/// One thing that a driver runs.
+/// A workload that a driver runs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Task {
@@ -52,7 +52,7 @@ pub struct Task {
     pub secrets: List<Secret>,
 }
 
-/// When in the life of the group a task runs.
+/// The `lifecycle` block: when the task runs relative to the main tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskLifecycle {
@@ -60,19 +60,19 @@ pub struct TaskLifecycle {
     pub sidecar: bool,
 }
 
-/// How a task's output is kept.
+/// The `logs` block: rotation of the task's output.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct LogConfig {
     pub max_files: Option<i64>,
     #[serde(rename = "MaxFileSizeMB")]
     pub max_file_size_mb: Option<i64>,
-    /// Nomad: the deprecated inverse of `disabled`.
+    /// Nomad's deprecated inverse of `disabled`.
     pub enabled: Option<bool>,
     pub disabled: Option<bool>,
 }
 
-/// Where a dispatch's payload is written.
+/// The file that a dispatch payload is written to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DispatchPayloadConfig {
@@ -92,7 +92,7 @@ pub struct CsiPluginConfig {
     pub health_timeout: i64,
 }
 
-/// A command people may run in a task by name.
+/// A named command that users can run in a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Action {
@@ -101,14 +101,14 @@ pub struct Action {
     pub args: List<String>,
 }
 
-/// Enterprise; read so that it can be refused.
+/// Nomad Enterprise only. Decoded so that validation can reject it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskSchedule {
     pub cron: Option<TaskScheduleCron>,
 }
 
-/// Enterprise.
+/// Nomad Enterprise only.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskScheduleCron {
@@ -151,7 +151,7 @@ impl Task {
             dispatch_payload: self
                 .dispatch_payload
                 .map(|payload| task::DispatchPayload { file: payload.file }),
-            // Nomad: a mount that names no volume vanishes without a word.
+            // Nomad silently drops a mount without a volume.
             volume_mounts: self
                 .volume_mounts
                 .into_iter()
@@ -190,7 +190,7 @@ impl LogConfig {
 }
 
 impl CsiPluginConfig {
-    /// The servers' shape.
+    /// Converts to the JSON that the servers store.
     fn canonical(self) -> Value {
         let or = |given: String, default: &str| {
             if given.is_empty() { default.to_owned() } else { given }

@@ -1,4 +1,4 @@
-//! ◆ Templates and artifacts as clients send them.
+//! Templates and artifacts as clients send them. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::{Nanos, task};
@@ -28,7 +28,7 @@ pub struct Template {
     pub err_missing_key: Option<bool>,
 }
 
-/// The script that is run when a template changed.
+/// The script that runs after a template is re-rendered.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ChangeScript {
@@ -39,7 +39,7 @@ pub struct ChangeScript {
     pub run_on_first_render: Option<bool>,
 }
 
-/// How long changes are gathered.
+/// The `wait` block: debounce bounds for re-rendering.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct WaitConfig {
@@ -47,7 +47,7 @@ pub struct WaitConfig {
     pub max: Option<i64>,
 }
 
-/// What is downloaded before a task starts.
+/// A download that completes before the task starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskArtifact {

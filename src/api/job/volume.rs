@@ -1,14 +1,14 @@
-//! ◆ Volumes as clients send them.
+//! Volumes as clients send them. Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::volume;
 
 use super::List;
 
-/// A volume a group asks for.
+/// The `volume` block of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_excessive_bools, reason = "Nomad's request has these flags")]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors Nomad's fields")]
 pub struct VolumeRequest {
     pub name: String,
     #[serde(rename = "Type")]
@@ -22,7 +22,7 @@ pub struct VolumeRequest {
     pub per_alloc: bool,
 }
 
-/// How a CSI volume is mounted.
+/// Mount options of a CSI volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct MountOptions {
@@ -31,7 +31,7 @@ pub struct MountOptions {
     pub mount_flags: List<String>,
 }
 
-/// Where a task sees a volume of its group.
+/// Mounts a volume of the group into a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeMount {

@@ -1,4 +1,4 @@
-//! ◇ `acl bootstrap`: make the first management token.
+//! The `acl bootstrap` command.
 
 use serde_json::json;
 
@@ -8,12 +8,14 @@ use crate::cli::exit::Outcome;
 use crate::cli::output_format::Form;
 use crate::cli::{output, spec};
 
-/// Make the first management token
+/// Create the initial management token
 ///
-/// It can be done once. As root on a server it is not needed: there every command may do everything.
+/// Bootstrapping succeeds only once per cluster. Root on a server does not need it: the agent's
+/// Unix socket grants full access without a token.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// A file with the secret that the token is to have, a UUID; - for standard input
+    /// File containing the UUID to use as the token's secret (`-` for stdin) [default: a random
+    /// secret]
     #[arg(value_name = "path")]
     file: Option<String>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! ◇ `acl …`: the first token, policies, roles, tokens.
+//! The `acl` commands.
 
 mod bootstrap;
 mod policy;
@@ -11,17 +11,17 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Make the first management token
+    /// Create the initial management token
     Bootstrap(bootstrap::Args),
-    /// Work with policies: what may be done
+    /// Manage ACL policies
     #[command(subcommand)]
     Policy(policy::Command),
-    /// Work with roles: policies under one name
+    /// Manage ACL roles (named sets of policies)
     #[command(subcommand)]
     Role(role::Command),
-    /// Replace the token in the servers' file management.token
+    /// Rotate the token in each server's management.token file
     Rotate,
-    /// Work with tokens: who may do it
+    /// Manage ACL tokens
     #[command(subcommand)]
     Token(token::Command),
 }

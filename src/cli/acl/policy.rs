@@ -1,4 +1,4 @@
-//! ◇ `acl policy …`: apply, delete, info, list, self.
+//! The `acl policy` commands: `apply`, `delete`, `info`, `list` and `self`.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -13,51 +13,51 @@ use crate::cli::spec;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Make a policy, or change it
+    /// Create or update an ACL policy
     Apply(ApplyArgs),
-    /// Remove a policy
+    /// Delete an ACL policy
     Delete(NameArgs),
-    /// Show a policy
+    /// Show an ACL policy and its rules
     Info(NameArgs),
-    /// Show all policies
+    /// List ACL policies
     List(ListArgs),
-    /// Show the policies of the token that is used
+    /// List the policies of the current token
     #[command(name = "self")]
     Own(ListArgs),
 }
 
-/// Make a policy, or change it
+/// Create or update an ACL policy
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ApplyArgs {
-    /// Its name
+    /// Policy name
     #[arg(value_name = "name")]
     name: String,
-    /// A file that says what may be done, in HCL or JSON; - for standard input
+    /// File containing the rules, in HCL or JSON (`-` for stdin)
     #[arg(value_name = "path")]
     file: String,
-    /// What it is for
+    /// Description of the policy
     #[arg(long, default_value = "")]
     description: String,
-    /// Tasks of this job have it without a token
+    /// Job whose workload identities receive the policy
     #[arg(long, value_name = "ID")]
     job: Option<String>,
-    /// Only those of this group
+    /// With -job, task group to restrict the policy to
     #[arg(long, value_name = "NAME", requires = "job")]
     group: Option<String>,
-    /// Only this task
+    /// With -group, task to restrict the policy to
     #[arg(long, value_name = "NAME", requires = "group")]
     task: Option<String>,
 }
 
-/// A policy
+/// Selects one policy
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct NameArgs {
-    /// Its name
+    /// Policy name
     #[arg(value_name = "name")]
     name: String,
 }
 
-/// Show policies
+/// Output flags of the list commands
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
@@ -159,7 +159,7 @@ fn own(found: &Value) -> Option<String> {
     })
 }
 
-/// Refuses a list of names that is empty.
+/// Converts policy names to the API's policy links. Fails if there are none.
 pub(in crate::cli) fn links(names: &[String]) -> Result<Vec<Value>, Failure> {
     if names.is_empty() {
         return Err(Failure::new(

@@ -1,4 +1,4 @@
-//! ◇ `acl role …`: create, delete, info, list, update.
+//! The `acl role` commands: `create`, `delete`, `info`, `list` and `update`.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -13,69 +13,69 @@ use crate::cli::output_format::Form;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Make a role
+    /// Create an ACL role
     Create(CreateArgs),
-    /// Remove a role
+    /// Delete an ACL role
     Delete(IdArgs),
-    /// Show a role
+    /// Show an ACL role
     Info(InfoArgs),
-    /// Show all roles
+    /// List ACL roles
     List(ListArgs),
-    /// Change a role
+    /// Update an ACL role
     Update(UpdateArgs),
 }
 
-/// What a role is to be
+/// Create an ACL role
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct CreateArgs {
-    /// Its name
+    /// Role name; required to create a role
     #[arg(long)]
     name: Option<String>,
-    /// What it is for
+    /// Description of the role
     #[arg(long)]
     description: Option<String>,
-    /// A policy that it has; may be given several times
+    /// Policy to attach; repeatable, and at least one is required to create a role
     #[arg(long, value_name = "NAME")]
     policy: Vec<String>,
     #[command(flatten)]
     form: Form,
 }
 
-/// Change a role
+/// Update an ACL role
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct UpdateArgs {
     #[command(flatten)]
     to: CreateArgs,
-    /// What is not said is taken away, not kept
+    /// Replace the role instead of merging: fields without a flag are cleared
     #[arg(long)]
     no_merge: bool,
-    /// Its id
+    /// Role ID
     #[arg(value_name = "acl_role_id")]
     id: String,
 }
 
-/// A role
+/// Delete an ACL role
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct IdArgs {
-    /// Its id
+    /// Role ID
     #[arg(value_name = "acl_role_id")]
     id: String,
 }
 
-/// Show a role
+/// Show an ACL role
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct InfoArgs {
-    /// Its id
+    /// Role ID, or role name with -by-name
     #[arg(value_name = "acl_role_id")]
     id: String,
-    /// It is named, not its id
+    /// Look up the role by name instead of ID
     #[arg(long)]
     by_name: bool,
     #[command(flatten)]
     form: Form,
 }
 
-/// Show all roles
+/// List ACL roles
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]

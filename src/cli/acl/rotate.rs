@@ -1,4 +1,4 @@
-//! ◇ `acl rotate`: replace the management token that the servers keep in a file.
+//! The `acl rotate` command, which replaces the management token that servers write to disk.
 
 use serde_json::json;
 
@@ -7,11 +7,10 @@ use crate::cli::exit::Outcome;
 use crate::cli::output;
 
 pub(in crate::cli) async fn run(connection: &Connection) -> Outcome {
-    let what = "Error replacing the management token";
+    let what = "Error rotating the management token";
     put(&connection.client(), "/v1/acl/rotate", &[], &json!({}), what).await?;
     output::line(
-        "Each server has a new token in `server/management.token` of its data directory. Tokens that were made with the old one \
-         stay: see `stead acl token list`",
+        "Management token rotated. Each server has the new token in `server/management.token` in its data directory.\nTokens created with the old one remain valid; review them with `stead acl token list`.",
     );
     Ok(0)
 }

@@ -1,4 +1,4 @@
-//! ◇ `acl token …`: create, delete, info, list, self, update.
+//! The `acl token` commands: `create`, `delete`, `info`, `list`, `self` and `update`.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -14,80 +14,83 @@ use crate::cli::output_format::Form;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Make a token
+    /// Create an ACL token
     Create(CreateArgs),
-    /// Remove a token
+    /// Delete an ACL token
     Delete(AccessorArgs),
-    /// Show a token with its secret
+    /// Show an ACL token, including its secret
     Info(AccessorArgs),
-    /// Show all tokens, without their secrets
+    /// List ACL tokens, without their secrets
     List(ListArgs),
-    /// Show the token that is used
+    /// Show the current token
     #[command(name = "self")]
     Own(ListArgs),
-    /// Change a token
+    /// Update an ACL token
     Update(UpdateArgs),
 }
 
-/// What a token is good for
+/// Token fields shared by `create` and `update`
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Rights {
-    /// What it is for
+    /// Human-readable token name
     #[arg(long)]
     name: Option<String>,
-    /// `client`, which may do what its policies and roles say, or `management`, which may do everything
+    /// Token type: `client` (limited to its policies and roles) or `management` (unrestricted)
+    /// [default for new tokens: client]
     #[arg(long = "type", value_name = "TYPE")]
     kind: Option<String>,
-    /// A policy that it has; may be given several times
+    /// Policy to attach; repeatable
     #[arg(long, value_name = "NAME")]
     policy: Vec<String>,
-    /// A role that it has, by its id; may be given several times
+    /// ID of a role to attach; repeatable
     #[arg(long, value_name = "ID")]
     role_id: Vec<String>,
-    /// A role that it has, by its name; may be given several times
+    /// Name of a role to attach; repeatable
     #[arg(long, value_name = "NAME")]
     role_name: Vec<String>,
-    /// Other regions know it
+    /// Mark the token as global (valid in all regions)
     #[arg(long)]
     global: bool,
     #[command(flatten)]
     form: Form,
 }
 
-/// Make a token
+/// Create an ACL token
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct CreateArgs {
     #[command(flatten)]
     rights: Rights,
-    /// How long it lives, such as 8h
+    /// Time until the token expires, such as 8h [default: never]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// The accessor that it is to have, a UUID
+    /// UUID to use as the accessor ID [default: a random ID]
     #[arg(long, value_name = "ID")]
     accessor: Option<String>,
 }
 
-/// Change a token
+/// Update an ACL token
+///
+/// Fields without a flag keep their values.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct UpdateArgs {
     #[command(flatten)]
     rights: Rights,
-    /// Its accessor
+    /// Accessor ID of the token
     #[arg(value_name = "token_accessor_id")]
     accessor: String,
 }
 
-/// A token
+/// Selects one token
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct AccessorArgs {
-    /// Its accessor
+    /// Accessor ID of the token
     #[arg(value_name = "token_accessor_id")]
     accessor: String,
     #[command(flatten)]
     form: Form,
 }
 
-/// Show tokens
+/// Output flags of `list` and `self`
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]
@@ -98,14 +101,15 @@ fn path(accessor: &str) -> String {
     format!("/v1/acl/token/{}", escape(accessor))
 }
 
-/// Names policies of a token that nobody has written yet. Nomad: they may come later.
+/// Warns about each policy of the token that does not exist. As in Nomad, this is not an error,
+/// because the policy may be created later.
 async fn tell_of_missing(client: &Client, token: &Value) {
     let known: Value = client.get_json("/v1/acl/policies", &[]).await.unwrap_or_default();
     let Some(known) = known.as_array() else { return };
     let wanted = token["Policies"].as_array().into_iter().flatten();
     for name in wanted.filter(|name| known.iter().all(|one| one["Name"] != **name)) {
         output::note(format!(
-            "warning: there is no policy {name} yet: `stead acl policy apply` makes it"
+            "warning: policy {name} does not exist yet; create it with `stead acl policy apply`"
         ));
     }
 }
@@ -154,7 +158,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     Ok(0)
 }
 
-/// What is not said stays as it is. Returns how the answer is wanted.
+/// Sets the fields of `token` for which a flag was given, and returns the output format.
 fn apply(rights: Rights, token: &mut Value) -> Form {
     if let Some(name) = rights.name {
         token["Name"] = name.into();
@@ -177,7 +181,7 @@ fn apply(rights: Rights, token: &mut Value) -> Form {
     rights.form
 }
 
-/// As Go prints a time.
+/// Formats a time as Go's `Time.String` does.
 fn time(token: &Value, field: &str) -> String {
     match text(token, field) {
         "" => "<none>".to_owned(),
@@ -185,7 +189,7 @@ fn time(token: &Value, field: &str) -> String {
     }
 }
 
-/// A token with its secret.
+/// Formats a token, including its secret.
 pub(in crate::cli) fn shown(token: &Value, form: &Form) -> Result<String, Failure> {
     Ok(form.of(token)?.unwrap_or_else(|| detail(token)))
 }

@@ -1,4 +1,4 @@
-//! ◇ `alloc checks`: show what the checks of an allocation found.
+//! The `alloc checks` command.
 
 use serde_json::Value;
 
@@ -10,14 +10,14 @@ use crate::cli::output::{self, row, table};
 use crate::cli::output_format::Form;
 use crate::cli::resolve;
 
-/// Show what the checks of an allocation's services found
+/// Show the health check results of an allocation
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The allocation: its id or the beginning of it
+    /// Allocation ID or ID prefix
     alloc: String,
     #[command(flatten)]
     form: Form,
-    /// Nomad's; everything is shown anyway
+    /// Accepted for Nomad compatibility; all details are always shown
     #[arg(long)]
     verbose: bool,
 }
@@ -71,7 +71,8 @@ fn task(check: &Value) -> String {
     }
 }
 
-/// A line for each check, for `alloc status`; none when there are none, or they cannot be had.
+/// Formats a table of the allocation's checks for `alloc status`. Returns `None` if there are none
+/// or the request fails.
 pub(super) async fn summary(client: &Client, alloc: &Value) -> Option<String> {
     let found: Value = client.get_json(&path(alloc), &[]).await.ok()?;
     let mut rows: Vec<Vec<String>> = found

@@ -1,4 +1,4 @@
-//! ◇ `alloc signal|restart|stop`.
+//! The `alloc signal`, `alloc restart` and `alloc stop` commands.
 
 use bytes::Bytes;
 use http::Method;
@@ -11,17 +11,17 @@ use crate::cli::exit::Outcome;
 use crate::cli::format::text;
 use crate::cli::{monitor, output, resolve};
 
-/// Send a signal to a task, or to all of an allocation
+/// Send a signal to an allocation's tasks
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct SignalArgs {
-    /// The allocation: its id or the beginning of it
+    /// Allocation ID or ID prefix
     alloc: String,
-    /// The task; all when it is left out
+    /// Task to signal [default: all tasks]
     task: Option<String>,
-    /// The task, as a flag
+    /// Task name, as an alternative to the positional argument
     #[arg(long = "task", value_name = "TASK")]
     task_flag: Option<String>,
-    /// The signal
+    /// Signal name, such as SIGHUP
     #[arg(short, default_value = "SIGKILL")]
     signal: String,
 }
@@ -40,17 +40,17 @@ pub(in crate::cli) async fn signal(args: SignalArgs, connection: &Connection) ->
     Ok(0)
 }
 
-/// Start tasks again where they are
+/// Restart an allocation's tasks in place
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct RestartArgs {
-    /// The allocation: its id or the beginning of it
+    /// Allocation ID or ID prefix
     alloc: String,
-    /// The task; all that run when it is left out
+    /// Task to restart [default: all running tasks]
     task: Option<String>,
-    /// The task, as a flag
+    /// Task name, as an alternative to the positional argument
     #[arg(long = "task", value_name = "TASK")]
     task_flag: Option<String>,
-    /// Also tasks that have ended
+    /// Also restart tasks that have finished, such as prestart tasks
     #[arg(long)]
     all_tasks: bool,
 }
@@ -69,19 +69,21 @@ pub(in crate::cli) async fn restart(args: RestartArgs, connection: &Connection) 
     Ok(0)
 }
 
-/// Stop an allocation; another is placed if its job wants one
+/// Stop an allocation and reschedule it
+///
+/// The scheduler places a replacement if the job still needs one.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct StopArgs {
-    /// The allocation: its id or the beginning of it
+    /// Allocation ID or ID prefix
     alloc: String,
-    /// Return at once and print the evaluation's id
+    /// Print the evaluation ID and exit without monitoring it
     #[arg(long)]
     detach: bool,
-    /// Do not wait for shutdown delays
+    /// Ignore `shutdown_delay` and stop the tasks immediately
     #[arg(long)]
     no_shutdown_delay: bool,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }

@@ -1,4 +1,4 @@
-//! ◇ `alloc exec`: run a command in a task.
+//! The `alloc exec` command.
 
 use super::{named, session, task_of};
 use crate::cli::client::escape;
@@ -6,32 +6,33 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
 
-/// Run a command in a task
+/// Run a command in a running task
 ///
-/// Ends with the command's exit code. With a terminal, `~.` at the beginning of a line ends the session.
+/// Exits with the command's exit code. In a terminal session, type `~.` at the start of a line to
+/// disconnect.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The allocation: its id or the beginning of it; with -job a job
+    /// Allocation ID or ID prefix, or a job ID with -job
     alloc: String,
-    /// The task; may be left out when there is only one
+    /// Task to run the command in; required if the allocation has several tasks
     #[arg(long)]
     task: Option<String>,
-    /// Take any running allocation of a job
+    /// Treat the first argument as a job and use its newest running allocation
     #[arg(long)]
     job: bool,
-    /// Only this group's allocations, with -job
+    /// With -job, task group to select the allocation from
     #[arg(long)]
     group: Option<String>,
-    /// Pass stdin to the command [default: true]
+    /// Forward stdin to the command [default: true]
     #[arg(short, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     interactive: Option<bool>,
-    /// Give the command a terminal [default: when stdin and stdout are one]
+    /// Allocate a pseudo-terminal [default: true if stdin and stdout are terminals]
     #[arg(short, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     tty: Option<bool>,
-    /// The character that begins an escape; empty for none
+    /// Escape character for terminal sessions; an empty string disables escapes
     #[arg(short = 'e', default_value = "~")]
     escape: String,
-    /// The command and its arguments
+    /// Command to run, and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! ◇ `alloc fs`: look at an allocation's files.
+//! The `alloc fs` command.
 
 use serde_json::Value;
 
@@ -10,37 +10,37 @@ use crate::cli::exit::Outcome;
 use crate::cli::format::{self, is_true, text};
 use crate::cli::output::{self, row, table};
 
-/// Look at an allocation's files: list a directory or print a file
+/// List or print files in an allocation's directory
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each flag that Nomad has")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The allocation: its id or the beginning of it; with -job a job
+    /// Allocation ID or ID prefix, or a job ID with -job
     alloc: String,
-    /// A path below the allocation's directory
+    /// Path relative to the allocation directory
     #[arg(default_value = "/")]
     path: String,
-    /// Take the newest allocation of a job, a running one if there is one
+    /// Treat the first argument as a job and use its newest allocation, preferring a running one
     #[arg(long)]
     job: bool,
-    /// Only this group's allocations, with -job
+    /// With -job, task group to select the allocation from
     #[arg(long)]
     group: Option<String>,
-    /// Show sizes in bytes, for scripts
+    /// Print sizes in bytes instead of human-readable units
     #[arg(short = 'H')]
     machine: bool,
-    /// Show the file's size, mode and time instead of its content
+    /// Print the file's mode, size and modification time instead of its content
     #[arg(long)]
     stat: bool,
-    /// Go on as more is written
+    /// Keep streaming as more output is written
     #[arg(short)]
     follow: bool,
-    /// Begin near the end
+    /// Start near the end instead of at the beginning
     #[arg(long)]
     tail: bool,
-    /// With -tail, begin this many lines before the end
+    /// With -tail, number of lines to print [default: 10]
     #[arg(short = 'n', value_name = "LINES")]
     lines: Option<usize>,
-    /// With -tail, begin this many bytes before the end
+    /// With -tail, number of bytes to print
     #[arg(short = 'c', value_name = "BYTES")]
     bytes: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! ◇ `alloc logs`: show what tasks wrote.
+//! The `alloc logs` command.
 
 use super::tail::{Begin, Tail};
 use super::{named, task_of};
@@ -8,43 +8,46 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
 use crate::cli::output;
 
-/// Show what a task wrote to stdout and stderr
+/// Print a task's stdout and stderr
+///
+/// By default the task's stdout goes to stdout and its stderr to stderr. With -stdout or -stderr,
+/// only that log is printed, to stdout.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each flag that Nomad has")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The allocation: its id or the beginning of it; with -job a job
+    /// Allocation ID or ID prefix, or a job ID with -job
     #[arg(value_name = "allocation")]
     alloc: String,
-    /// The task; may be left out when there is only one
+    /// Task name; required if the allocation has several tasks
     task: Option<String>,
-    /// The task, as a flag
+    /// Task name, as an alternative to the positional argument
     #[arg(long = "task", value_name = "TASK")]
     task_flag: Option<String>,
-    /// Only this group's allocations, with -job
+    /// With -job, task group to select the allocation from
     #[arg(long)]
     group: Option<String>,
-    /// Take the newest allocation of a job, a running one if there is one
+    /// Treat the first argument as a job and use its newest allocation, preferring a running one
     #[arg(long)]
     job: bool,
-    /// Only stdout
+    /// Print only the task's stdout
     #[arg(long)]
     stdout: bool,
-    /// Only stderr
+    /// Print only the task's stderr
     #[arg(long)]
     stderr: bool,
-    /// Go on as more is written
+    /// Keep streaming as more output is written
     #[arg(short)]
     follow: bool,
-    /// Begin near the end
+    /// Start near the end instead of at the beginning
     #[arg(long)]
     tail: bool,
-    /// With -tail, begin this many lines before the end [default: 10]
+    /// Number of lines to print from the end; implies -tail [default: 10]
     #[arg(short = 'n', value_name = "LINES")]
     lines: Option<usize>,
-    /// With -tail, begin this many bytes before the end
+    /// Number of bytes to print from the end; implies -tail
     #[arg(short = 'c', value_name = "BYTES")]
     bytes: Option<u64>,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -81,7 +84,7 @@ async fn show(
 ) -> Result<(), Failure> {
     let path = format!("/v1/client/fs/logs/{}", escape(id));
     let what = "Error reading logs";
-    // What alone was asked for is the data, whichever it is.
+    // A log that is requested alone goes to stdout, even if it is the task's stderr.
     let is_aside = kind == "stderr" && args.stdout == args.stderr;
     let print = if is_aside { output::raw_error } else { output::raw };
     let query = [("task", task), ("type", kind)];

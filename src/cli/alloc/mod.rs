@@ -1,4 +1,4 @@
-//! ◇ `alloc …`: status, checks, logs, exec, fs, signal, restart, stop.
+//! The `alloc` commands, and the allocation and task selection that they share.
 
 mod checks;
 mod control;
@@ -19,21 +19,21 @@ use crate::cli::client::{Client, escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show an allocation
+    /// Show the status of an allocation
     Status(status::Args),
-    /// Show what the checks of its services found
+    /// Show the health check results of an allocation
     Checks(checks::Args),
-    /// Show what tasks wrote to stdout and stderr
+    /// Print a task's stdout and stderr
     Logs(logs::Args),
-    /// Run a command in a task
+    /// Run a command in a running task
     Exec(exec::Args),
-    /// Look at an allocation's files
+    /// List or print files in an allocation's directory
     Fs(fs::Args),
-    /// Send a signal to tasks
+    /// Send a signal to an allocation's tasks
     Signal(control::SignalArgs),
-    /// Start tasks again where they are
+    /// Restart an allocation's tasks in place
     Restart(control::RestartArgs),
-    /// Stop an allocation; another is placed if its job wants one
+    /// Stop an allocation and reschedule it
     Stop(control::StopArgs),
 }
 
@@ -50,8 +50,10 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     }
 }
 
-/// The allocation that was named: by its id, or with `is_job` the newest running one of that job (and group). When none
-/// runs it is the newest: what a batch job left is looked at when it is over.
+/// Resolves `name` as an allocation ID prefix, or as a job if `is_job`.
+///
+/// For a job, returns the newest running allocation (of `group`, if given). If none is running,
+/// returns the newest one, so that a finished batch job can be inspected.
 async fn named(
     client: &Client,
     name: &str,
@@ -80,7 +82,7 @@ async fn named(
     resolve::alloc(client, text(newest, "ID")).await
 }
 
-/// The task that was named, or the only one there is.
+/// Returns the task called `name`, or the allocation's only task if `name` is `None`.
 fn task_of(alloc: &Value, name: Option<&str>) -> Result<String, Failure> {
     let group = list(&alloc["Job"], "TaskGroups")
         .iter()

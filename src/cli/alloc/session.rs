@@ -1,4 +1,4 @@
-//! ◇ A command in a task over a WebSocket: Nomad's frames of JSON, base64 inside.
+//! Client side of an `alloc exec` session: Nomad's JSON frames with base64 data, over a WebSocket.
 
 use std::io::Read as _;
 
@@ -17,18 +17,18 @@ use crate::cli::client::Socket;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
-/// What the session passes on.
+/// Session settings.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Options {
-    /// Whether stdin is passed.
+    /// Whether stdin is forwarded.
     pub(super) stdin: bool,
-    /// Whether the command has a terminal.
+    /// Whether the command has a pseudo-terminal.
     pub(super) tty: bool,
-    /// What begins an escape at the beginning of a line.
+    /// Escape character, recognized at the start of a line.
     pub(super) escape: Option<u8>,
 }
 
-/// The terminal as it was, put back when the session ends however it ends.
+/// Puts the terminal in raw mode, and restores the saved settings on drop.
 struct Raw(Termios);
 
 impl Raw {
@@ -43,12 +43,12 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // Nothing can be done when the terminal has gone.
+        // This only fails if the terminal is gone.
         termios::tcsetattr(std::io::stdin(), SetArg::TCSANOW, &self.0).unwrap_or_default();
     }
 }
 
-/// Runs the session until the command ends; its exit code.
+/// Runs the session until the command exits, and returns its exit code.
 pub(super) async fn run(socket: Socket, options: Options) -> Outcome {
     let raw = options.tty.then(Raw::enter).flatten();
     let outcome = pass(socket, options).await;
@@ -84,7 +84,8 @@ async fn pass(socket: Socket, options: Options) -> Outcome {
             }
         }
     };
-    // Neither waits for the other: a command may not read on before its output is taken.
+    // Input and output run concurrently, because the command may not read more input until its
+    // output is drained.
     tokio::select! {
         biased;
         ended = print => ended,
@@ -92,7 +93,8 @@ async fn pass(socket: Socket, options: Options) -> Outcome {
     }
 }
 
-/// Passes on what is typed. Completes when an escape asks for the end of the session.
+/// Forwards input and window size changes. Completes only when the user types the disconnect
+/// escape.
 async fn escaped(
     mut typed: mpsc::Receiver<Typed>,
     mut to_task: SplitSink<Socket, Message>,
@@ -106,7 +108,7 @@ async fn escaped(
             Some(Some(())) = OptionFuture::from(resized.as_mut().map(Signal::recv)) => {
                 if let Some(size) = terminal_size() {
                     let frame = json!({ "tty_size": size }).to_string();
-                    // As below: the other side tells why.
+                    // A send failure is reported by the receiving half.
                     drop(to_task.send(Message::text(frame)).await);
                 }
                 continue;
@@ -119,7 +121,7 @@ async fn escaped(
         };
         let sent = to_task.send(Message::text(frame.to_string())).await;
         if sent.is_err() || piece.is_none() {
-            // Why the connection broke, or how the command ended, is heard from the other side.
+            // The receiving half reports the connection error or the exit code.
             return std::future::pending().await;
         }
     }
@@ -134,7 +136,7 @@ fn closed() -> mpsc::Receiver<Typed> {
     mpsc::channel(1).1
 }
 
-/// Reads stdin on a thread of its own: a terminal's read cannot be given up, so the thread ends with the process.
+/// Reads stdin on a detached thread, because a blocking terminal read cannot be cancelled.
 fn read_stdin(escape: Option<u8>) -> mpsc::Receiver<Typed> {
     let (sender, receiver) = mpsc::channel(8);
     drop(std::thread::spawn(move || {
@@ -153,7 +155,7 @@ fn read_stdin(escape: Option<u8>) -> mpsc::Receiver<Typed> {
     receiver
 }
 
-/// What was typed, with escapes taken out.
+/// Removes escape sequences from terminal input.
 struct Keys {
     escape: Option<u8>,
     line_start: bool,
@@ -161,7 +163,7 @@ struct Keys {
 }
 
 impl Keys {
-    /// What to pass on; `None` when the session was to end.
+    /// Returns the bytes to forward, or `None` on the disconnect escape.
     fn filter(&mut self, typed: &[u8]) -> Option<Vec<u8>> {
         let Some(escape) = self.escape else { return Some(typed.to_vec()) };
         let mut out = Vec::with_capacity(typed.len());
@@ -184,7 +186,7 @@ impl Keys {
     }
 }
 
-/// Prints what came; the exit code when the command ended.
+/// Prints a frame's output. Returns the exit code if the command has exited.
 fn received(text: &str) -> Result<Option<u8>, Failure> {
     let frame: Value = serde_json::from_str(text)
         .map_err(|error| Failure::of("failed to exec into task", &error))?;
@@ -215,7 +217,8 @@ fn terminal_size() -> Option<Value> {
     stty_size().map(|(height, width)| json!({ "height": height, "width": width }))
 }
 
-/// Rows and columns of the terminal, asked of `stty size`: the ioctl would need unsafe code for one number.
+/// Returns the terminal's rows and columns. Runs `stty size`, because the ioctl would need unsafe
+/// code.
 fn stty_size() -> Option<(u16, u16)> {
     let mut command = stead_sys::command::command("stty");
     let out = command.arg("size").stdin(std::process::Stdio::inherit()).output().ok()?;

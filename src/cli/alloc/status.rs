@@ -1,4 +1,4 @@
-//! ◇ `alloc status`: show an allocation.
+//! The `alloc status` command.
 
 use serde_json::Value;
 use stead_api::duration;
@@ -14,22 +14,22 @@ use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
 
-/// Show an allocation
+/// Show the status of an allocation
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The allocation: its id or the beginning of it; without, -json and -t print all
+    /// Allocation ID or ID prefix; omit it with -json or -t to print all allocations
     #[arg(required_unless_present_any = ["json", "t"])]
     pub(in crate::cli) alloc: Option<String>,
-    /// Only a line for each task
+    /// Show only a one-line summary of each task
     #[arg(long)]
     pub(in crate::cli) short: bool,
-    /// With what its tasks use at the moment
+    /// Show detailed resource usage of each task
     #[arg(long)]
     pub(in crate::cli) stats: bool,
     #[command(flatten)]
     pub(in crate::cli) form: Form,
-    /// Show whole ids and why it was placed where it is
+    /// Show full IDs and placement metrics
     #[arg(long)]
     pub(in crate::cli) verbose: bool,
 }
@@ -52,7 +52,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if let Some(text) = addresses(&alloc) {
         output::line(format!("\n{text}"));
     }
-    // What is used is only known while something runs, and only to the node: it is left out where it cannot be had.
+    // Usage comes from the node and exists only while the allocation runs. It is omitted if
+    // unavailable.
     let path = format!("/v1/client/allocation/{}/stats", escape(text(&alloc, "ID")));
     let stats = match text(&alloc, "ClientStatus") {
         "running" => client.get_json::<Value>(&path, &[]).await.unwrap_or_default(),
@@ -136,7 +137,7 @@ fn address(port: &Value) -> String {
     format!("{host}:{}{to}", number(port, "Value"))
 }
 
-/// The ports of the group and where they are published.
+/// Formats the group's ports and their host addresses.
 fn addresses(alloc: &Value) -> Option<String> {
     let shared = &alloc["AllocatedResources"]["Shared"];
     let ports = list(shared, "Ports");
@@ -254,7 +255,7 @@ fn short(alloc: &Value) -> String {
     format!("{header}\n\nTasks\n{}", table(&rows))
 }
 
-/// What the scheduler saw, and the scores of the nodes.
+/// Formats the scheduler's placement metrics and node scores.
 fn placement(alloc: &Value) -> String {
     let metrics = &alloc["Metrics"];
     let mut text = monitor::metric(metrics, "  ");

@@ -1,9 +1,9 @@
-//! ◇ The end of a text that may still grow: of a log or of a file.
+//! Prints the end of a log or file, optionally following it as it grows.
 
 use crate::cli::client::{Client, ClientError};
 use crate::cli::frames::Frames;
 
-/// Where to begin near the end.
+/// Start position, counted back from the end.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Begin {
     Lines(usize),
@@ -11,22 +11,22 @@ pub(super) enum Begin {
 }
 
 impl Begin {
-    /// As the flags `-n` and `-c` say it.
+    /// Converts the `-n` and `-c` flags. `-c` takes precedence, and the default is 10 lines.
     pub(super) fn of(lines: Option<usize>, bytes: Option<u64>) -> Self {
         bytes.map_or_else(|| Self::Lines(lines.unwrap_or(10)), Self::Bytes)
     }
 }
 
-/// What is wanted of a text's end.
+/// A request for the end of a log or file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tail {
     pub(super) begin: Begin,
-    /// Go on as more is written.
+    /// Whether to keep streaming as the file grows.
     pub(super) follow: bool,
 }
 
 impl Tail {
-    /// Gives `print` the end of the text that `path` streams in frames.
+    /// Passes the tail of the framed stream at `path` to `print`.
     pub(super) async fn show(
         self,
         client: &Client,
@@ -34,7 +34,7 @@ impl Tail {
         query: &[(&str, &str)],
         print: fn(&[u8]),
     ) -> Result<(), ClientError> {
-        // Lines are counted back through at most so many bytes each, as Nomad does it.
+        // Like Nomad, assume at most 120 bytes per line when seeking back.
         let (lines, offset) = match self.begin {
             Begin::Lines(lines) => (Some(lines), lines as u64 * 120),
             Begin::Bytes(bytes) => (None, bytes),
@@ -54,11 +54,12 @@ impl Tail {
             return Ok(());
         }
         if there.is_empty() {
-            // Nor is anything missed that was written since.
+            // The file was empty, so follow from the start to include anything written since.
             let start = [query, &[("origin", "start"), ("offset", "0")]].concat();
             return self.stream(client, path, &start, print).await;
         }
-        // The same again, and what was added: the first line may have begun before it.
+        // Stream the same range again and follow it. Buffer until it has arrived, to drop a partial
+        // first line.
         let mut begun = Some(Vec::new());
         let print = |piece: &[u8]| match &mut begun {
             None => print(piece),

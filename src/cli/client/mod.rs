@@ -1,7 +1,7 @@
-//! ◇ The HTTP client of the API: what the command line talks to an agent with.
+//! HTTP client that the CLI uses to call an agent's API.
 //!
-//! One connection a request: a command makes few, and none may wait for another's pool. Starting costs
-//! nothing. Errors have the words that people know from Nomad's own command line.
+//! Each request opens its own connection: a command sends few requests, and a blocking query must
+//! not delay another request. Connection errors use the same wording as Nomad's CLI.
 
 pub mod tls;
 
@@ -25,25 +25,27 @@ use tokio_tungstenite::tungstenite::{self};
 
 use self::tls::TlsConfig;
 
-/// What servers say when they have no leader.
+/// Nomad's error text for a cluster without a leader.
 const NO_LEADER: &str = "No cluster leader";
 
-/// Where the agent is and who asks.
+/// Agent address, credentials and request defaults.
 #[derive(Clone, Default)]
 pub struct ClientConfig {
     /// `http://host:port`, `https://host:port` or `unix:///path`.
     pub address: String,
-    /// Sent as `X-Nomad-Token`; empty for none.
+    /// ACL token, sent as `X-Nomad-Token` unless empty.
     pub token: String,
-    /// Sent as `region`; empty for the agent's.
+    /// Sent as `region`. Empty selects the agent's region.
     pub region: String,
-    /// Sent as `namespace` unless the query names one; empty for the default.
+    /// Sent as `namespace` unless the query has one. Empty selects the default namespace.
     pub namespace: String,
-    /// For an address with `https`.
+    /// Used for `https` addresses only.
     pub tls: TlsConfig,
-    /// Told why nobody leads the servers when an older state is read instead. Without it such a read fails.
+    /// Called with the server's error when a read is retried as a stale read because there is no
+    /// leader. If `None`, such a read fails.
     pub when_stale: Option<fn(&str)>,
-    /// Told what is wrong with a server that answers all the same.
+    /// Called with the health warning (`X-Stead-Trouble`) of a server that still served the
+    /// request.
     pub when_troubled: Option<fn(&str)>,
 }
 
@@ -53,52 +55,53 @@ impl std::fmt::Debug for ClientConfig {
     }
 }
 
-/// Why a request brought nothing.
+/// Failure of an API request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The address cannot be used.
+    /// The configured address is malformed.
     #[error(
-        "address `{address}` is not of the form http://host:port, https://host:port or unix:///path"
+        "invalid address `{address}`: expected http://host:port, https://host:port or \
+         unix:///path"
     )]
     Address {
-        /// What was given.
+        /// The configured address.
         address: String,
     },
-    /// The agent was not reached.
+    /// Connecting to the agent or sending the request failed.
     #[error("{method} \"{url}\"")]
     Connect {
-        /// What was asked.
+        /// HTTP method, capitalized as in Go's errors.
         method: &'static str,
-        /// Of whom.
+        /// Request URL.
         url: String,
-        /// Why not.
+        /// Underlying error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The agent answered something else than success.
+    /// The agent responded with an error status.
     #[error("Unexpected response code: {status} ({body})")]
     Status {
-        /// The code.
+        /// HTTP status code.
         status: u16,
-        /// The text that came with it.
+        /// Response body, without trailing whitespace.
         body: String,
-        /// Why, when the agent says more than that.
+        /// Additional explanation from the `X-Stead-Reason` header.
         reason: Option<String>,
     },
-    /// The answer could not be read.
-    #[error("read the answer of \"{url}\"")]
+    /// Reading or decoding the response failed.
+    #[error("failed to read the response from \"{url}\"")]
     Read {
-        /// Whose.
+        /// Request URL.
         url: String,
-        /// Why not.
+        /// Underlying error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
 impl ClientError {
-    /// What the error means to the one who asked.
+    /// Classifies the error.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Address { .. } => Kind::Invalid,
@@ -111,20 +114,20 @@ impl ClientError {
     }
 }
 
-/// An answer with its body read.
+/// A successful response with its body buffered.
 #[derive(Debug)]
 pub struct Answer {
-    /// `X-Nomad-Index`, 0 when it was not sent.
+    /// `X-Nomad-Index`, or 0 if absent.
     pub index: u64,
-    /// `X-Nomad-NextToken`: where the next page of a list begins; empty when there is none.
+    /// `X-Nomad-NextToken`, the pagination token. Empty on the last page.
     pub next_token: String,
-    /// The body.
+    /// Response body.
     pub body: Bytes,
     url: String,
 }
 
 impl Answer {
-    /// The body as JSON.
+    /// Decodes the body as JSON.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
         serde_json::from_slice(&self.body)
             .map_err(|source| ClientError::Read { url: self.url.clone(), source: source.into() })
@@ -134,22 +137,22 @@ impl Answer {
 /// Query parameters, in order.
 pub type Query<'a> = [(&'a str, &'a str)];
 
-/// What a request sends.
+/// A buffered or streamed request body.
 pub type RequestBody = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// A body that is there as a whole.
+/// Returns a request body that sends `body` from memory.
 pub fn whole(body: Bytes) -> RequestBody {
     Full::new(body).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body that comes piece by piece.
+/// Returns a request body that sends each chunk as it becomes available.
 pub fn streamed(
     pieces: impl futures::Stream<Item = std::io::Result<Bytes>> + Send + 'static,
 ) -> RequestBody {
     StreamBody::new(pieces.map_ok(hyper::body::Frame::data)).boxed_unsync()
 }
 
-/// A text that is sent and never shown.
+/// A header value that is redacted from `Debug` output.
 #[derive(Clone)]
 struct Secret(String);
 
@@ -159,30 +162,30 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// A client of one agent.
+/// API client for one agent.
 #[derive(Debug, Clone)]
 pub struct Client {
     config: ClientConfig,
-    /// Headers of every request, beside the usual.
+    /// Extra headers sent with every request.
     headers: Vec<(String, Secret)>,
     tasks: Tasks,
 }
 
-/// A WebSocket to the agent.
+/// A WebSocket connection to the agent.
 pub type Socket = WebSocketStream<Box<dyn Duplex>>;
 
-/// What a WebSocket runs over.
+/// A bidirectional byte stream: TCP, TLS or a Unix socket.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
 
 impl Client {
-    /// A client with that configuration. Nothing is connected yet.
+    /// Creates a client. No connection is opened until the first request.
     pub fn new(config: ClientConfig) -> Self {
         let tasks = Tasks::new("api client", &Stop::new());
         Self { config, headers: Vec::new(), tasks }
     }
 
-    /// Sends a header with every request, unless it is empty.
+    /// Adds a header to every request. An empty value is ignored.
     #[must_use]
     pub fn with_header(mut self, name: impl Into<String>, value: String) -> Self {
         let header = (name.into(), Secret(value));
@@ -190,12 +193,13 @@ impl Client {
         self
     }
 
-    /// Its configuration.
+    /// Returns the client's configuration.
     pub fn config(&self) -> &ClientConfig {
         &self.config
     }
 
-    /// Reads `path`.
+    /// Sends a GET request. If the cluster has no leader and `when_stale` is set, retries it as a
+    /// stale read.
     pub async fn get(&self, path: &str, query: &Query<'_>) -> Result<Answer, ClientError> {
         let answer = self.send(Method::GET, path, query, None).await;
         let Err(ClientError::Status { body: why, .. }) = &answer else { return answer };
@@ -212,12 +216,12 @@ impl Client {
         older
     }
 
-    /// Reads `path` as JSON that is to be changed and sent back: nothing old will do.
+    /// Reads `path` as JSON without the stale-read fallback. Use this for read-modify-write.
     pub async fn newest_json<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         self.send(Method::GET, path, &[], None).await?.json()
     }
 
-    /// Reads `path` as JSON.
+    /// Sends a GET request and decodes the response as JSON.
     pub async fn get_json<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -226,7 +230,7 @@ impl Client {
         self.get(path, query).await?.json()
     }
 
-    /// Sends `body` (or nothing) with `method`.
+    /// Sends a request and buffers the response.
     pub async fn send(
         &self,
         method: Method,
@@ -257,12 +261,12 @@ impl Client {
         Ok(Answer { index, next_token, body, url })
     }
 
-    /// Reads `path` piece by piece, for answers that have no end.
+    /// Sends a GET request and streams the response, which may be unbounded.
     pub async fn stream(&self, path: &str, query: &Query<'_>) -> Result<Pieces, ClientError> {
         self.exchange(Method::GET, path, query, whole(Bytes::new())).await
     }
 
-    /// Sends `body` as it comes and reads the answer piece by piece.
+    /// Sends a request, streaming both the request body and the response.
     pub async fn exchange(
         &self,
         method: Method,
@@ -297,7 +301,7 @@ impl Client {
             request.headers_mut().insert("X-Nomad-Token", token);
         }
         for (name, value) in &self.headers {
-            let wrong = || failed(format!("header {name}").into());
+            let wrong = || failed(format!("invalid header {name}").into());
             let value = value.0.parse().map_err(|_| wrong())?;
             request.headers_mut().insert(HeaderName::try_from(name).map_err(|_| wrong())?, value);
         }
@@ -338,7 +342,7 @@ impl Client {
             .await
             .map_err(|source| failed(source.into()))?;
         self.tasks.spawn("connection", async move {
-            // What goes wrong on the connection is told to the one who reads the answer.
+            // Connection errors also surface when the response is read.
             drop(connection.await);
         });
         let response =
@@ -364,7 +368,7 @@ impl Client {
         let (Some(scheme @ ("http" | "https")), Some(host)) = (uri.scheme_str(), uri.host()) else {
             return Err(self.bad_address());
         };
-        // As for any other address: there may be a proxy before the agent.
+        // Default to the scheme's port rather than 4646, because the agent may be behind a proxy.
         let port = uri.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
         let host = host.trim_matches(['[', ']']);
         let dial = TcpStream::connect((host, port));
@@ -379,7 +383,7 @@ impl Client {
                 return Err(ClientError::Connect { method, url: url.to_owned(), source });
             }
         };
-        // Without it small requests wait for an acknowledgement; failing to set it only costs time.
+        // Nagle's algorithm delays small requests. Failing to disable it only adds latency.
         stream.set_nodelay(true).unwrap_or_default();
         if scheme == "http" {
             return Ok(Box::new(stream));
@@ -408,7 +412,8 @@ impl Client {
         format!("{}{}", self.config.address.trim_end_matches('/'), self.target(path, query))
     }
 
-    /// The path with its query, region and namespace.
+    /// Returns the request target: `path` and `query`, plus the configured namespace and region
+    /// unless already present.
     fn target(&self, path: &str, query: &Query<'_>) -> String {
         let mut pairs: Vec<(&str, &str)> = query.to_vec();
         let (_, own) = path.split_once('?').unwrap_or((path, ""));
@@ -428,7 +433,7 @@ impl Client {
     }
 }
 
-/// An answer that is read piece by piece.
+/// A streamed response body.
 #[derive(Debug)]
 pub struct Pieces {
     body: Incoming,
@@ -436,7 +441,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// The next piece; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the body.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         while let Some(frame) = self.body.frame().await {
             let frame = frame.map_err(|source| ClientError::Read {
@@ -463,7 +468,7 @@ fn status_error(status: StatusCode, reason: Option<String>, body: &Bytes) -> Cli
     }
 }
 
-/// Nomad: the verb as Go's client writes it in its errors.
+/// Returns the method as Go's HTTP client spells it in errors.
 fn verb(method: &Method) -> &'static str {
     match method.as_str() {
         "GET" => "Get",
@@ -474,7 +479,7 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
-/// The operating system's words without the error number.
+/// Formats common OS errors as Go does, without the error number.
 fn plain(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
@@ -484,8 +489,8 @@ fn plain(error: &std::io::Error) -> String {
     }
 }
 
-/// Percent-encodes all but unreserved characters (RFC 3986, section 2.3). A path's `/` must stay, so this
-/// is for one segment or one value.
+/// Percent-encodes everything except unreserved characters (RFC 3986, section 2.3). This includes
+/// `/`, so pass a single path segment or query value.
 pub fn escape(text: &str) -> String {
     use std::fmt::Write as _;
     let mut escaped = String::with_capacity(text.len());

@@ -1,4 +1,4 @@
-//! ◇ TLS towards an agent whose API has it.
+//! TLS settings and handshake of the API client.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,20 +16,20 @@ use tokio_rustls::client::TlsStream;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Whom to believe, and what to show.
+/// Server verification and client certificate settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// The agent's authority, a file in PEM; without it, whom this machine believes.
+    /// PEM file of the CA that signed the agent's certificate. `None` uses the system's root store.
     pub ca_cert: Option<PathBuf>,
-    /// What the agent may ask for: a certificate and its key, files in PEM.
+    /// PEM files of the client certificate and its private key, for mutual TLS.
     pub client: Option<(PathBuf, PathBuf)>,
-    /// The name in the agent's certificate; empty for that of its address.
+    /// Name expected in the agent's certificate. Empty uses the host of the address.
     pub server_name: String,
-    /// Whether any certificate will do.
+    /// Accepts any server certificate.
     pub skip_verify: bool,
 }
 
-/// Secures a connection to `host`.
+/// Performs the TLS handshake with `host` over `stream`.
 pub(super) async fn secure(
     stream: TcpStream,
     host: &str,
@@ -42,7 +42,7 @@ pub(super) async fn secure(
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let failed = |error| format!("read certificates of {}: {error}", path.display());
+    let failed = |error| format!("failed to read certificates from {}: {error}", path.display());
     let found = CertificateDer::pem_file_iter(path).map_err(failed)?;
     Ok(found.collect::<Result<Vec<_>, _>>().map_err(failed)?)
 }
@@ -51,7 +51,7 @@ fn settle(config: &TlsConfig) -> Result<ClientConfig, Failure> {
     let verified = verified(config)?;
     let Some((cert, key)) = &config.client else { return Ok(verified.with_no_client_auth()) };
     let secret = PrivateKeyDer::from_pem_file(key)
-        .map_err(|error| format!("read the key {}: {error}", key.display()))?;
+        .map_err(|error| format!("failed to read private key {}: {error}", key.display()))?;
     Ok(verified.with_client_auth_cert(certificates(cert)?, secret)?)
 }
 

@@ -1,4 +1,4 @@
-//! ◇ `deployment promote|fail|pause|resume|unblock`.
+//! The `deployment promote`, `fail`, `pause`, `resume` and `unblock` commands.
 
 use serde_json::{Value, json};
 
@@ -10,21 +10,21 @@ use crate::cli::format::text;
 use crate::cli::monitor::Follow;
 use crate::cli::{output, resolve};
 
-/// A deployment
+/// Selects one deployment
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The deployment: its id or the beginning of it
+    /// Deployment ID or ID prefix
     deployment: String,
     #[command(flatten)]
     follow: Follow,
 }
 
-/// Promote canaries
+/// Promote a deployment's canaries
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
     common: Args,
-    /// Only this group's; may be given several times
+    /// Task group to promote; repeatable [default: all groups]
     #[arg(long)]
     group: Vec<String>,
 }
@@ -35,7 +35,7 @@ pub(in crate::cli) async fn promote(args: PromoteArgs, connection: &Connection) 
     promote_one(&client, &found, &args.group, args.common.follow).await
 }
 
-/// Promotes the canaries of a deployment: of some groups, or of all.
+/// Promotes the canaries of `groups`, or of all groups if it is empty.
 pub(in crate::cli) async fn promote_one(
     client: &Client,
     deployment: &Value,
@@ -56,7 +56,7 @@ pub(in crate::cli) async fn promote_one(
     follow.changed(client, &answer).await
 }
 
-/// What is done to a deployment, and how it is told.
+/// A change of a deployment's status.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cli) enum Act {
     Fail,

@@ -1,4 +1,4 @@
-//! ◇ `deployment list`: show deployments.
+//! The `deployment list` command.
 
 use serde_json::{Value, json};
 
@@ -8,15 +8,15 @@ use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::Form;
 
-/// Show deployments
+/// List deployments
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// Only those that match an expression
+    /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -41,7 +41,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// The table of deployments, newest first.
+/// Formats a table of deployments, newest first.
 pub(in crate::cli) fn list_table(mut found: Vec<Value>, verbose: bool) -> String {
     found.sort_by_key(|deployment| std::cmp::Reverse(number(deployment, "CreateIndex")));
     let mut rows = vec![row(["ID", "Job ID", "Job Version", "Status", "Description"])];

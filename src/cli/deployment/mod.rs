@@ -1,4 +1,4 @@
-//! ◇ `deployment …`: list, status, promote, pause, resume, fail.
+//! The `deployment` commands.
 
 pub(super) mod control;
 pub(super) mod list;
@@ -11,19 +11,19 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show deployments
+    /// List deployments
     List(list::Args),
-    /// Show a deployment
+    /// Show the status of a deployment
     Status(status::Args),
-    /// Promote canaries
+    /// Promote a deployment's canaries
     Promote(control::PromoteArgs),
-    /// Mark a deployment as failed
+    /// Mark a deployment as failed, and revert the job if it sets `auto_revert`
     Fail(control::Args),
     /// Pause a deployment
     Pause(control::Args),
-    /// Resume a deployment
+    /// Resume a paused deployment
     Resume(control::Args),
-    /// Let a blocked deployment go on
+    /// Unblock a blocked deployment
     Unblock(control::Args),
 }
 

@@ -1,4 +1,4 @@
-//! ◇ `deployment status`: show a deployment.
+//! The `deployment status` command.
 
 use serde_json::Value;
 
@@ -9,18 +9,18 @@ use crate::cli::output::{self, pairs, table};
 use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
 
-/// Show a deployment
+/// Show the status of a deployment
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The deployment: its id or the beginning of it; without, -json and -t print all
+    /// Deployment ID or ID prefix; omit it with -json or -t to print all deployments
     #[arg(required_unless_present_any = ["json", "t"])]
     deployment: Option<String>,
-    /// Follow it until it ends
+    /// Monitor the deployment until it finishes
     #[arg(long)]
     monitor: bool,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -42,7 +42,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// A deployment with its job.
+/// Formats a deployment, including its job ID and version.
 pub(in crate::cli) fn detail(deployment: &Value, verbose: bool) -> String {
     let header = pairs(&[
         ("ID", format::id(text(deployment, "ID"), verbose)),
@@ -54,7 +54,7 @@ pub(in crate::cli) fn detail(deployment: &Value, verbose: bool) -> String {
     format!("{header}\n\nDeployed\n{}", groups(deployment))
 }
 
-/// A deployment as `job status` shows it.
+/// Formats a deployment for `job status`.
 pub(in crate::cli) fn latest(deployment: &Value, verbose: bool) -> String {
     let header = pairs(&[
         ("ID", format::id(text(deployment, "ID"), verbose)),
@@ -110,7 +110,7 @@ fn groups(deployment: &Value) -> String {
     table(&rows)
 }
 
-/// Whether canaries of it wait for a promotion.
+/// Returns the number of placed canaries.
 pub(in crate::cli) fn canaries(deployment: &Value) -> usize {
     let groups = deployment["TaskGroups"].as_object().into_iter().flatten();
     groups.map(|(_, group)| list(group, "PlacedCanaries").len()).sum()

@@ -1,4 +1,4 @@
-//! ◇ `eval delete`: forget evaluations.
+//! The `eval delete` command.
 
 use bytes::Bytes;
 use http::Method;
@@ -9,16 +9,19 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{is_true, number, text};
 use crate::cli::{output, resolve};
 
-/// Forget evaluations, while nothing is scheduled
+/// Delete evaluations
+///
+/// The eval broker must be paused first, with `stead operator scheduler set-config
+/// -pause-eval-broker=true`.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The evaluations: their ids or the beginnings of them
+    /// Evaluation IDs or ID prefixes
     #[arg(required_unless_present = "filter", value_name = "evaluation")]
     evals: Vec<String>,
-    /// All that match an expression
+    /// Filter expression that selects the evaluations to delete
     #[arg(long, conflicts_with = "evals")]
     filter: Option<String>,
-    /// Do not ask (it never does; for scripts that pass it)
+    /// Accepted for Nomad compatibility; this command never prompts
     #[arg(long, short = 'y')]
     yes: bool,
 }

@@ -1,4 +1,4 @@
-//! ◇ `eval list`: show evaluations.
+//! The `eval list` command.
 
 use serde_json::{Value, json};
 
@@ -8,27 +8,27 @@ use crate::cli::format::{self, number, or_none, text};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::Form;
 
-/// Show evaluations, newest first
+/// List evaluations, newest first
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// Only those of this job
+    /// Job ID to filter by
     #[arg(long)]
     job: Option<String>,
-    /// Only those in this status
+    /// Status to filter by: pending, blocked, complete, failed or canceled
     #[arg(long)]
     status: Option<String>,
-    /// Only those that match an expression
+    /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
-    /// At most so many
+    /// Maximum number of results per page [default: no limit]
     #[arg(long)]
     per_page: Option<String>,
-    /// Begin where an earlier page ended
+    /// Pagination token printed by the previous page
     #[arg(long)]
     page_token: Option<String>,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }

@@ -1,4 +1,4 @@
-//! ◇ `eval …`: delete, list, status.
+//! The `eval` commands.
 
 mod delete;
 mod list;
@@ -9,11 +9,11 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Forget evaluations
+    /// Delete evaluations
     Delete(delete::Args),
-    /// Show evaluations
+    /// List evaluations, newest first
     List(list::Args),
-    /// Show an evaluation
+    /// Show the status of an evaluation
     Status(status::Args),
 }
 

@@ -1,4 +1,4 @@
-//! ◇ `eval status`: show an evaluation.
+//! The `eval status` command.
 
 use serde_json::Value;
 use stead_sys::clock;
@@ -12,17 +12,17 @@ use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
 
-/// Show an evaluation
+/// Show the status of an evaluation
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The evaluation: its id or the beginning of it
+    /// Evaluation ID or ID prefix
     pub(in crate::cli) eval: String,
-    /// Follow it until it ends
+    /// Monitor the evaluation until it finishes
     #[arg(long)]
     pub(in crate::cli) monitor: bool,
     #[command(flatten)]
     pub(in crate::cli) form: Form,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     pub(in crate::cli) verbose: bool,
 }
@@ -69,7 +69,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// What a plan does to a group: titles and fields; the first five matter most.
+/// Column titles and fields of the plan annotations. The first five are shown without `-verbose`.
 const UPDATES: &[(&str, &str)] = &[
     ("Ignore", "Ignore"),
     ("Place", "Place"),

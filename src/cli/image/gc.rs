@@ -1,4 +1,4 @@
-//! ◇ `image gc`: remove every image that nothing uses.
+//! The `image gc` command.
 
 use http::Method;
 use serde_json::Value;

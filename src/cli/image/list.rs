@@ -1,4 +1,4 @@
-//! ◇ `image list`: show the images of the node.
+//! The `image list` command.
 
 use serde_json::Value;
 
@@ -8,9 +8,11 @@ use crate::cli::exit::Outcome;
 use crate::cli::format::{self, is_true, list, number, or_none, text};
 use crate::cli::output::{self, row, table};
 
-/// Show the images of the node
+/// List the node's images
 ///
-/// Sizes are those on the disk; layers that several images share are counted in each.
+/// Sizes are disk usage. A layer shared by several images is counted in each.
+///
+/// Examples:
 ///
 ///   stead image list
 ///
@@ -18,10 +20,10 @@ use crate::cli::output::{self, row, table};
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Args {
-    /// Print the answer as JSON
+    /// Print the API response as JSON
     #[arg(long)]
     json: bool,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -49,7 +51,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// A row for each name.
+/// Returns one table row per name of the image.
 fn rows(image: &Value, verbose: bool) -> Vec<Vec<String>> {
     let id = text(image, "ID");
     let id = if verbose { id } else { short(id) };
@@ -59,7 +61,7 @@ fn rows(image: &Value, verbose: bool) -> Vec<Vec<String>> {
         .collect();
     users.dedup();
     let users = match users.as_slice() {
-        [] if is_true(image, "InUse") => "a pull".to_owned(),
+        [] if is_true(image, "InUse") => "pull in progress".to_owned(),
         [] => "-".to_owned(),
         users => users.join(", "),
     };

@@ -1,4 +1,4 @@
-//! ◇ `image load`: take images from files of this machine.
+//! The `image load` command.
 
 use std::fs::File;
 use std::os::fd::AsFd as _;
@@ -15,13 +15,15 @@ use crate::cli::client::{RequestBody, streamed, whole};
 use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 
-/// So much of an archive is read at once.
+/// Read buffer size for uploading an archive.
 const PIECE: usize = 256 * 1024;
 
-/// Take images from an archive (docker save, OCI) or an OCI layout directory
+/// Import images from an archive or OCI layout directory
 ///
-/// An archive, plain or compressed with gzip or zstd, is sent to the node; a directory must be on the node's own
-/// machine. Images come under the names that the archive has for them.
+/// An archive (`docker save` or OCI; plain, gzip or zstd) is uploaded to the node. A directory must
+/// be on the node's own host. Images keep the names recorded in the archive.
+///
+/// Examples:
 ///
 ///   stead image load app.tar
 ///
@@ -29,12 +31,12 @@ const PIECE: usize = 256 * 1024;
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Args {
-    /// The archive, or - for standard input, or a directory
+    /// Archive, OCI layout directory, or `-` for stdin
     file: PathBuf,
-    /// The name for the only image that is in it
+    /// Name to give the image; the archive must contain exactly one
     #[arg(long)]
     name: Option<String>,
-    /// Print only the images' ids
+    /// Print only the image IDs
     #[arg(long)]
     quiet: bool,
 }
@@ -54,7 +56,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     } else if args.file.is_dir() {
         path = std::fs::canonicalize(&args.file).map_err(unreadable)?;
         let text =
-            path.to_str().ok_or_else(|| Failure::new(format!("{what}: its path is not UTF-8")))?;
+            path.to_str().ok_or_else(|| Failure::new(format!("{what}: the path is not valid UTF-8")))?;
         query.push(("path", text));
         whole(Bytes::new())
     } else {
@@ -73,7 +75,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// An archive as it is read; a bar runs with it.
+/// Streams an archive as a request body, and advances a progress bar.
 fn archive(
     reader: impl tokio::io::AsyncRead + Send + 'static,
     length: Option<u64>,

@@ -1,4 +1,4 @@
-//! ◇ Who to be at a registry: from the command line, the environment, or a docker `config.json`.
+//! Registry credentials from flags, the environment or a Docker `config.json`.
 
 use std::io::Read as _;
 use std::path::PathBuf;
@@ -10,28 +10,28 @@ use crate::cli::client::ClientError;
 use crate::cli::connection::env;
 use crate::cli::exit::Failure;
 
-/// Longer than any password or token.
+/// Maximum number of bytes read from stdin as a password.
 const MAX_PASSWORD: u64 = 64 * 1024;
 
-/// Flags of commands that ask a registry.
+/// Registry authentication flags.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Login {
-    /// User name at the registry; also `STEAD_REGISTRY_USERNAME`
+    /// Registry user name [env: `STEAD_REGISTRY_USERNAME`]
     #[arg(long, value_name = "NAME")]
     username: Option<String>,
-    /// Read the password from standard input; otherwise `STEAD_REGISTRY_PASSWORD` is taken
+    /// Read the registry password from stdin instead of `STEAD_REGISTRY_PASSWORD`
     #[arg(long)]
     password_stdin: bool,
-    /// Take the credentials from this docker config.json
+    /// Docker config.json to read the credentials from
     #[arg(long, value_name = "FILE", conflicts_with_all = ["username", "password_stdin"])]
     auth: Option<PathBuf>,
 }
 
 impl Login {
-    /// What is sent as `Auth`; nothing when the agent's own configuration is to decide.
+    /// Returns the request's `Auth` field, or `None` to use the agent's configured credentials.
     pub(super) fn auth(&self, image: &str) -> Result<Option<Value>, Failure> {
         if let Some(path) = &self.auth {
-            let doing = format!("read {}", path.display());
+            let doing = format!("failed to read {}", path.display());
             let config = std::fs::read(path).map_err(|error| Failure::of(&doing, &error))?;
             let found = registry_auth::from_docker_config(&config, image)
                 .map_err(|error| Failure::new(format!("{doing}: {error:#}")))?;
@@ -48,36 +48,36 @@ impl Login {
         }
         let Some(username) = self.username.clone().or_else(|| env("REGISTRY_USERNAME")) else {
             if self.password_stdin {
-                return Err(Failure::new("-password-stdin needs -username"));
+                return Err(Failure::new("-password-stdin requires -username"));
             }
             return Ok(None);
         };
         let password =
             if self.password_stdin { Some(from_stdin()?) } else { env("REGISTRY_PASSWORD") };
         let password = password.ok_or_else(|| {
-            Failure::new(format!("no password for {username}"))
-                .hint("give it with -password-stdin or in STEAD_REGISTRY_PASSWORD")
+            Failure::new(format!("missing registry password for {username}"))
+                .hint("pass -password-stdin, or set STEAD_REGISTRY_PASSWORD")
         })?;
         Ok(Some(json!({ "Username": username, "Password": password })))
     }
 }
 
-/// Standard input without the end of its line.
+/// Reads the password from stdin, without its trailing newline.
 fn from_stdin() -> Result<String, Failure> {
     let mut text = String::new();
     std::io::stdin()
         .take(MAX_PASSWORD)
         .read_to_string(&mut text)
-        .map_err(|error| Failure::of("read the password from standard input", &error))?;
+        .map_err(|error| Failure::of("failed to read the password from stdin", &error))?;
     let password = text.strip_suffix('\n').unwrap_or(&text);
     let password = password.strip_suffix('\r').unwrap_or(password);
     if password.is_empty() {
-        return Err(Failure::new("standard input has no password"));
+        return Err(Failure::new("the password read from stdin is empty"));
     }
     Ok(password.to_owned())
 }
 
-/// The failure, with how to log in when the registry refused.
+/// Converts the error, adding a login hint if the registry denied access.
 pub(super) fn hinted(failed: impl Fn(ClientError) -> Failure, error: ClientError) -> Failure {
     let refused = matches!(error, ClientError::Status { status: 403, .. });
     let failure = failed(error);

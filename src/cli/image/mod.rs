@@ -1,6 +1,6 @@
-//! ◇ `image …`: pull, list, load, remove, gc. Stead's own: Nomad leaves images to a daemon.
+//! The `image` commands, which manage the image store of the agent's node.
 //!
-//! Each works on the node of the agent that is asked. Exit code 0 when it is done, 1 when not.
+//! Nomad has no equivalent, because it leaves images to the container daemon.
 
 mod gc;
 mod list;
@@ -21,15 +21,15 @@ use crate::cli::client::{ClientError, Pieces};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Fetch an image from a registry, an oci: directory or an archive of the node
+    /// Pull an image from a registry, OCI layout or archive
     Pull(pull::Args),
-    /// Show the images of the node
+    /// List the node's images
     List(list::Args),
-    /// Take images from an archive (docker save, OCI) or an OCI layout directory
+    /// Import images from an archive or OCI layout directory
     Load(load::Args),
-    /// Remove images, or names of them
+    /// Remove images or image names
     Remove(remove::Args),
-    /// Remove every image that nothing uses
+    /// Remove all unused images
     Gc,
 }
 
@@ -43,7 +43,7 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     }
 }
 
-/// Says what was attempted; what the node answered is text for people already.
+/// Like `connection::failed`, but prints the node's error message without the status code.
 fn failed(what: &str) -> impl Fn(ClientError) -> Failure + '_ {
     move |error| match error {
         ClientError::Status { body, .. } if !body.is_empty() => {
@@ -53,13 +53,13 @@ fn failed(what: &str) -> impl Fn(ClientError) -> Failure + '_ {
     }
 }
 
-/// An id as people see it: twelve digits.
+/// Shortens an image or layer digest to twelve hex digits.
 fn short(id: &str) -> &str {
     let hex = id.strip_prefix("sha256:").unwrap_or(id);
     hex.get(..12).unwrap_or(hex)
 }
 
-/// Shows how far a pull is until it is done, and returns what is then in the store.
+/// Displays the progress events of a pull or load, and returns the stored images.
 async fn follow(
     mut pieces: Pieces,
     what: &str,
@@ -71,7 +71,7 @@ async fn follow(
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
             let Ok(event) = serde_json::from_slice::<Value>(&line) else {
-                return Err(Failure::new(format!("{what}: the agent's answer cannot be read")));
+                return Err(Failure::new(format!("{what}: the agent sent an invalid progress event")));
             };
             if let Some(error) = event["Error"].as_str() {
                 display.end();
@@ -85,10 +85,10 @@ async fn follow(
         }
     }
     display.end();
-    Err(Failure::new(format!("{what}: the agent went away before it was done")))
+    Err(Failure::new(format!("{what}: the agent closed the connection before finishing")))
 }
 
-/// Tells which images have come; only their ids when `quiet`.
+/// Prints one line per image, or only the IDs if `quiet`.
 fn tell(images: &[Value], quiet: bool) {
     for image in images {
         let id = text(image, "ID");
@@ -98,7 +98,7 @@ fn tell(images: &[Value], quiet: bool) {
         }
         let names = format::list(image, "References");
         let names: Vec<&str> = names.iter().filter_map(Value::as_str).collect();
-        let named = if names.is_empty() { "without a name".to_owned() } else { names.join(", ") };
+        let named = if names.is_empty() { "<none>".to_owned() } else { names.join(", ") };
         let layers = format::number(image, "Layers");
         let layers = if layers == 1 { "1 layer".to_owned() } else { format!("{layers} layers") };
         let size = format::bytes(image["Size"].as_u64().unwrap_or(0));

@@ -1,4 +1,4 @@
-//! ◇ How far a pull is: bars on a terminal, a line for each layer elsewhere.
+//! Progress display for pulls and loads: bars on a terminal, otherwise one line per layer.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::cli::output;
 
 const BYTES: &str =
     "{prefix}  [{bar:30}]  {binary_bytes}/{binary_total_bytes}  {binary_bytes_per_sec}";
-/// Where nobody said how long it is.
+/// Bar template for a transfer of unknown length.
 const UNKNOWN: &str = "{prefix}  {binary_bytes}  {binary_bytes_per_sec}";
 const LAYERS: &str = "{prefix}  [{bar:30}]  {pos}/{len} layers";
 
-/// Where progress is shown.
+/// Progress output mode.
 #[derive(Debug)]
 pub(super) enum Display {
     Bars(Bars),
@@ -23,7 +23,7 @@ pub(super) enum Display {
     Nowhere,
 }
 
-/// A bar for all layers, and one for each that is on its way.
+/// An overall bar, and one bar per layer in progress.
 #[derive(Debug)]
 pub(super) struct Bars {
     screen: MultiProgress,
@@ -49,7 +49,8 @@ impl Display {
         }
     }
 
-    /// A bar for an archive of that length that is being sent; it is seen only on a terminal.
+    /// Returns a bar for uploading an archive of `length` bytes. It is hidden unless stderr is a
+    /// terminal.
     pub(super) fn sending(&mut self, length: Option<u64>) -> ProgressBar {
         let Self::Bars(bars) = self else { return ProgressBar::hidden() };
         let bar = bars.bar(length).with_prefix("archive     ");
@@ -57,7 +58,7 @@ impl Display {
         bar
     }
 
-    /// Shows an event.
+    /// Displays a progress event.
     pub(super) fn show(&mut self, event: &Value) {
         match self {
             Self::Bars(bars) => bars.show(event),
@@ -66,10 +67,10 @@ impl Display {
         }
     }
 
-    /// Takes the bars off the terminal.
+    /// Clears the bars from the terminal.
     pub(super) fn end(&mut self) {
         if let Self::Bars(bars) = self {
-            // A screen that is gone needs no clearing.
+            // This only fails if the terminal is gone.
             bars.screen.clear().unwrap_or_default();
             bars.layers.clear();
         }
@@ -85,7 +86,7 @@ impl Bars {
 
     fn show(&mut self, event: &Value) {
         if let Some(count) = event["Layers"].as_u64() {
-            // An archive that was sent is there now.
+            // The upload, if any, has finished.
             self.layers.clear();
             let all = self.screen.insert(0, ProgressBar::new(count)).with_prefix("image       ");
             all.set_style(style(LAYERS));
@@ -115,11 +116,11 @@ impl Bars {
     }
 }
 
-/// A line for a layer that has come, or was there.
+/// Prints a line for a layer that was downloaded or already present.
 fn line(layer: &Value) {
     let id = short(text(layer, "ID"));
     match text(layer, "Stage") {
-        "present" => output::note(format!("layer {id}: here already")),
+        "present" => output::note(format!("layer {id}: already present")),
         "done" => {
             let bytes = layer["Bytes"].as_u64().unwrap_or(0);
             output::note(format!("layer {id}: {}", format::bytes(bytes)));

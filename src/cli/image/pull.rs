@@ -1,4 +1,4 @@
-//! ◇ `image pull`: fetch an image into the node's store.
+//! The `image pull` command.
 
 use bytes::Bytes;
 use http::Method;
@@ -10,10 +10,12 @@ use crate::cli::client::whole;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 
-/// Fetch an image from a registry, an oci: directory or an archive of the node
+/// Pull an image from a registry, OCI layout or archive
 ///
-/// Layers that are there are not fetched again. The password of a registry is read from standard input or from
-/// `STEAD_REGISTRY_PASSWORD`, never from an argument that others could see.
+/// Layers that the node already has are skipped. The registry password is read from stdin or
+/// `STEAD_REGISTRY_PASSWORD`, never from an argument, which other users could see.
+///
+/// Examples:
 ///
 ///   stead image pull nginx:1.27
 ///
@@ -21,14 +23,15 @@ use crate::cli::exit::Outcome;
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Args {
-    /// The image, as jobs name it: `nginx:1.27`, `host:5000/app@sha256:…`, `oci:/dir:tag`, `docker-archive:/file.tar`
+    /// Image reference, as in a job: `nginx:1.27`, `host:5000/app@sha256:…`, `oci:/dir:tag` or
+    /// `docker-archive:/file.tar`
     image: String,
-    /// For another platform than the node's: os/architecture[/variant]
+    /// Platform to pull, as os/architecture[/variant] [default: the node's platform]
     #[arg(long)]
     platform: Option<String>,
     #[command(flatten)]
     login: login::Login,
-    /// Print only the image's id
+    /// Print only the image ID
     #[arg(long)]
     quiet: bool,
 }
@@ -40,7 +43,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         request["Platform"] = platform.as_str().into();
     }
     if let Some(auth) = args.login.auth(&args.image)? {
-        connection.warn_of_open_way("the registry's password");
+        connection.warn_of_open_way("the registry password");
         request["Auth"] = auth;
     }
     let body = whole(Bytes::from(request.to_string()));

@@ -1,4 +1,4 @@
-//! ◇ `image remove`: remove images, or names of them.
+//! The `image remove` command.
 
 use http::Method;
 use serde_json::Value;
@@ -10,10 +10,13 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, list};
 use crate::cli::output;
 
-/// Remove images, or names of them
+/// Remove images or image names
 ///
-/// A name is taken away, and the image with its last name; an id, or the beginning of one, takes the image with
-/// all its names. An image that an allocation uses stays.
+/// Given a name, removes that name, and the image if it has no other name. Given an ID or ID
+/// prefix, removes the image with all its names. An image that an allocation uses cannot be
+/// removed.
+///
+/// Examples:
 ///
 ///   stead image remove nginx:1.27
 ///
@@ -21,10 +24,10 @@ use crate::cli::output;
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Args {
-    /// Names or ids, as `image list` shows them
+    /// Image names, IDs or ID prefixes, as shown by `image list`
     #[arg(required = true)]
     images: Vec<String>,
-    /// Of an image that was pulled for another platform
+    /// Platform that the image was pulled for [default: the node's platform]
     #[arg(long)]
     platform: Option<String>,
 }
@@ -36,7 +39,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     while let Some(image) = images.next() {
         match remove(&client, image, args.platform.as_deref()).await {
             Ok(()) => {}
-            // The last failure is told by the one who called; those before it are told here.
+            // The caller prints the last failure. Earlier ones are printed here.
             Err(failure) if images.peek().is_none() => return Err(failure),
             Err(failure) => {
                 output::note(failure.text);
@@ -55,7 +58,7 @@ async fn remove(client: &Client, image: &str, platform: Option<&str>) -> Result<
         let in_use = matches!(error, ClientError::Status { status: 409, .. });
         let failure = failed("Error removing image")(error);
         if in_use {
-            failure.hint("an image stays as long as it is used: stop the job first")
+            failure.hint("stop the jobs that use the image first")
         } else {
             failure
         }
@@ -65,7 +68,7 @@ async fn remove(client: &Client, image: &str, platform: Option<&str>) -> Result<
             let size = format::bytes(answer["Bytes"].as_u64().unwrap_or(0));
             output::line(format!("Removed {image} ({}): {size} freed", short(id)));
         }
-        None => output::line(format!("Removed the name {image}; the image has others")),
+        None => output::line(format!("Removed the name {image}; the image still has other names")),
     }
     Ok(())
 }

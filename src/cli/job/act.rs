@@ -1,4 +1,4 @@
-//! ◇ `job allocs|deployments|eval|promote`.
+//! The `job allocs`, `job deployments`, `job eval` and `job promote` commands.
 
 use serde_json::{Value, json};
 
@@ -22,17 +22,17 @@ pub(super) async fn of_job<T: serde::de::DeserializeOwned>(
     client.get_json(&path, &query).await.map_err(failed(&error))
 }
 
-/// Show a job's allocations
+/// List the allocations of a job
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct AllocsArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// Also those of earlier jobs of the same ID
+    /// Include allocations of purged jobs with the same ID
     #[arg(long)]
     all: bool,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids and more columns
+    /// Show full IDs and additional columns
     #[arg(long)]
     verbose: bool,
 }
@@ -53,21 +53,22 @@ pub(in crate::cli) async fn allocs(args: AllocsArgs, connection: &Connection) ->
     Ok(0)
 }
 
-/// Show a job's deployments
+/// List the deployments of a job
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct DeploymentsArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// Only the latest, in detail
+    /// Show only the latest deployment, in detail
     #[arg(long)]
     latest: bool,
-    /// Also those of an earlier job of this name (they are always shown; for scripts that pass it)
+    /// Accepted for Nomad compatibility; deployments of purged jobs with the same ID are always
+    /// included
     #[arg(long, conflicts_with = "latest")]
     all: bool,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -90,12 +91,12 @@ pub(in crate::cli) async fn deployments(args: DeploymentsArgs, connection: &Conn
     Ok(0)
 }
 
-/// Let the scheduler look at a job
+/// Create a new evaluation for a job
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct EvalArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// Replace failed allocations whatever their policy says
+    /// Reschedule failed allocations even if their reschedule policy is exhausted
     #[arg(long)]
     force_reschedule: bool,
     #[command(flatten)]
@@ -120,9 +121,9 @@ pub(in crate::cli) async fn eval(args: EvalArgs, connection: &Connection) -> Out
 /// Promote the canaries of a job's latest deployment
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct PromoteArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// Only this group's; may be given several times
+    /// Task group to promote; repeatable [default: all groups]
     #[arg(long)]
     group: Vec<String>,
     #[command(flatten)]
@@ -139,7 +140,7 @@ pub(in crate::cli) async fn promote(args: PromoteArgs, connection: &Connection) 
     deployment::control::promote_one(&client, &latest, &args.group, args.follow).await
 }
 
-/// The commands of a job's tasks that people may run by name, as `job status` shows them.
+/// Formats the table of a job's actions for `job status`.
 pub(super) fn actions_table(actions: &Value) -> Option<String> {
     let actions = actions.as_array().filter(|actions| !actions.is_empty())?;
     let mut rows = vec![output::row(["Action Name", "Task Group", "Task"])];
@@ -149,7 +150,7 @@ pub(super) fn actions_table(actions: &Value) -> Option<String> {
     Some(output::table(&rows))
 }
 
-/// Names in a list, as people read them.
+/// Formats a list of names, comma-separated.
 pub(super) fn names(value: &Value, field: &str) -> String {
     let names: Vec<&str> = list(value, field).iter().filter_map(Value::as_str).collect();
     format::or_none(&names.join(", "))

@@ -1,4 +1,4 @@
-//! ◇ `job dispatch`, `job periodic force`: make jobs from other jobs.
+//! The `job dispatch` and `job periodic force` commands.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -14,28 +14,28 @@ use crate::cli::monitor::{self, Follow};
 use crate::cli::output::{self, pairs};
 use crate::cli::resolve;
 
-/// Make a job from a parameterized one
+/// Dispatch an instance of a parameterized job
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct DispatchArgs {
-    /// The parameterized job: its ID or the beginning of it
+    /// ID or ID prefix of the parameterized job
     #[arg(value_name = "parameterized job")]
     job: String,
-    /// A file for its tasks; - for standard input
+    /// File to send as the payload (`-` for stdin)
     #[arg(value_name = "input source")]
     payload: Option<String>,
-    /// A value that the job asks for; may be given several times
+    /// Metadata for the dispatched job; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
-    /// A second dispatch with the same token is the first one
+    /// Idempotency token; dispatching again with the same token returns the existing job
     #[arg(long, value_name = "TOKEN")]
     idempotency_token: Option<String>,
-    /// A part of the new job's ID
+    /// Text to include in the dispatched job's ID
     #[arg(long, value_name = "TEXT")]
     id_prefix_template: Option<String>,
-    /// The new job's priority, instead of the parameterized one's
+    /// Priority of the dispatched job [default: that of the parameterized job]
     #[arg(long, value_name = "1-100")]
     priority: Option<u64>,
-    /// Wait until the new job has ended; the exit code is 2 when an allocation of it has failed
+    /// Wait for the job to finish, and exit with 2 if any allocation failed
     #[arg(long, conflicts_with = "detach")]
     wait: bool,
     #[command(flatten)]
@@ -84,11 +84,11 @@ pub(in crate::cli) async fn dispatch(args: DispatchArgs, connection: &Connection
     if !args.wait {
         return Ok(code);
     }
-    // One that has no room yet is waited for, too.
+    // Wait even if the placement failed: the job runs once there is capacity.
     end(&client, &namespace, text(&answer, "DispatchedJobID")).await
 }
 
-/// Waits until a job has ended.
+/// Waits until the job is dead. Returns 2 if any allocation failed or was lost.
 async fn end(client: &Client, namespace: &str, id: &str) -> Outcome {
     let (path, mut index) = (format!("/v1/job/{}", escape(id)), 0);
     loop {
@@ -109,8 +109,8 @@ async fn end(client: &Client, namespace: &str, id: &str) -> Outcome {
     let failures = allocs.as_array().into_iter().flatten().filter(|alloc| has_failed(alloc));
     let count = failures.count();
     output::line(match count {
-        0 => format!("Job \"{id}\" has ended"),
-        _ => format!("Job \"{id}\" has ended; {count} of its allocations failed"),
+        0 => format!("Job \"{id}\" finished"),
+        _ => format!("Job \"{id}\" finished; {count} of its allocations failed"),
     });
     Ok(if count == 0 { 0 } else { 2 })
 }
@@ -125,14 +125,14 @@ fn read(path: &str) -> std::io::Result<Vec<u8>> {
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Periodic {
-    /// Launch a periodic job now
+    /// Launch a periodic job now, outside its schedule
     Force(ForceArgs),
 }
 
-/// Launch a periodic job now, whatever its times are
+/// Launch a periodic job now, outside its schedule
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ForceArgs {
-    /// The periodic job: its ID or the beginning of it
+    /// ID or ID prefix of the periodic job
     #[arg(value_name = "job id")]
     job: String,
     #[command(flatten)]

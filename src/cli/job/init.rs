@@ -1,4 +1,4 @@
-//! ◇ `job init`: write an example job.
+//! The `job init` command.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -11,24 +11,24 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
 use crate::cli::output;
 
-/// Write an example job
+/// Write an example job file
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The file to write
+    /// File to create
     #[arg(default_value = "example.nomad.hcl")]
     file: PathBuf,
-    /// Without explanations
+    /// Omit the explanatory comments
     #[arg(long)]
     short: bool,
-    /// The item `template` of the variable nomad/job-templates/NAME instead
+    /// Job template to write instead: the `template` item of the variable nomad/job-templates/NAME
     #[arg(long, value_name = "NAME")]
     template: Option<String>,
-    /// Show which templates there are
+    /// List the available job templates
     #[arg(long)]
     list_templates: bool,
 }
 
-/// Where the variables are that hold jobs to begin with.
+/// Path prefix of the variables that hold job templates.
 const TEMPLATES: &str = "nomad/job-templates/";
 
 pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome {
@@ -50,7 +50,7 @@ pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome
             let found: Value = client.get_json(&path, &[]).await.map_err(failed(&what))?;
             match found["Items"]["template"].as_str() {
                 Some(text) => text.to_owned(),
-                None => return Err(Failure::new(format!("{what}: it has no item `template`"))),
+                None => return Err(Failure::new(format!("{what}: the variable has no `template` item"))),
             }
         }
         None if args.short => stead_jobspec::SHORT_EXAMPLE.to_owned(),
@@ -62,11 +62,11 @@ pub(in crate::cli) async fn run(args: &Args, connection: &Connection) -> Outcome
                 std::io::ErrorKind::AlreadyExists => {
                     Failure::new(format!("Job '{name}' already exists"))
                 }
-                _ => Failure::of(&format!("write {name}"), &error),
+                _ => Failure::of(&format!("failed to create {name}"), &error),
             },
         )?;
     file.write_all(text.as_bytes())
-        .map_err(|error| Failure::of(&format!("write {name}"), &error))?;
+        .map_err(|error| Failure::of(&format!("failed to write {name}"), &error))?;
     output::line(format!("Example job file written to {name}"));
     Ok(0)
 }

@@ -1,4 +1,4 @@
-//! ◇ `job inspect`: show a job as the servers have it.
+//! The `job inspect` command.
 
 use serde_json::{Value, json};
 
@@ -8,25 +8,25 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, list, number, text};
 use crate::cli::{output, output_format, resolve};
 
-/// Show a job as the servers have it
+/// Print a submitted job as JSON
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// Show this version instead of the latest
+    /// Job version to print [default: the latest]
     #[arg(long, value_name = "VERSION")]
     version: Option<i64>,
-    /// Print JSON (as without it; for scripts that pass it)
+    /// Accepted for Nomad compatibility; JSON is the default output
     #[arg(long)]
     json: bool,
-    /// Print what a Go template makes of the job, such as '{{.Version}}'
+    /// Format the job with a Go template, such as '{{.Version}}'
     #[arg(short, value_name = "template", conflicts_with = "json")]
     t: Option<String>,
-    /// Print the source the job was submitted as
+    /// Print the job's original source instead
     #[arg(long)]
     hcl: bool,
-    /// With -hcl: print the variables it was submitted with, too
+    /// With -hcl, also print the variables that the job was submitted with
     #[arg(long, requires = "hcl")]
     with_vars: bool,
 }
@@ -69,7 +69,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// The variables of a submission, as a file for `-var-file` has them.
+/// Formats a submission's variables in `-var-file` syntax.
 fn variables(submission: &Value) -> String {
     let flags = submission["VariableFlags"].as_object().into_iter().flatten();
     let flags = flags.map(|(name, value)| format!("{name} = {value}"));

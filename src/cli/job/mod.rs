@@ -1,4 +1,4 @@
-//! ◇ `job …`.
+//! The `job` commands.
 
 mod act;
 mod children;
@@ -19,47 +19,47 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Register a job, or a new version of it, and follow what becomes of it
+    /// Submit a new job or update an existing one
     Run(run::Args),
-    /// Show what registering a job would change
+    /// Preview the changes that submitting a job would make
     Plan(plan::Args),
-    /// Check a job without registering it
+    /// Check a job file without submitting it
     Validate(validate::Args),
-    /// Show a job as the servers have it
+    /// Print a submitted job as JSON
     Inspect(inspect::Args),
-    /// Write an example job
+    /// Write an example job file
     Init(init::Args),
-    /// Show jobs, or one in detail
+    /// List jobs, or show the status of one job
     Status(status::Args),
     /// Stop jobs
     Stop(stop::Args),
-    /// Start stopped jobs again
+    /// Start stopped jobs
     Start(versions::StartArgs),
-    /// Start the tasks of a job again, one allocation after the other
+    /// Restart or reschedule a job's allocations in batches
     Restart(restart::Args),
-    /// Change how many allocations a group has
+    /// Change the count of a task group
     Scale(scale::Args),
-    /// Show what changed the counts of a job
+    /// List the scaling events of a job
     ScalingEvents(scale::EventsArgs),
-    /// Show a job's versions
+    /// List the versions of a job
     History(versions::HistoryArgs),
-    /// Go back to an earlier version
+    /// Revert a job to an earlier version
     Revert(versions::RevertArgs),
-    /// Name versions
+    /// Manage job version tags
     #[command(subcommand)]
     Tag(versions::Tag),
-    /// Make a job from a parameterized one
+    /// Dispatch an instance of a parameterized job
     Dispatch(children::DispatchArgs),
-    /// Work with periodic jobs
+    /// Control periodic jobs
     #[command(subcommand)]
     Periodic(children::Periodic),
-    /// Show a job's allocations
+    /// List the allocations of a job
     Allocs(act::AllocsArgs),
-    /// Show a job's deployments
+    /// List the deployments of a job
     Deployments(act::DeploymentsArgs),
     /// Promote the canaries of a job's latest deployment
     Promote(act::PromoteArgs),
-    /// Let the scheduler look at a job
+    /// Create a new evaluation for a job
     Eval(act::EvalArgs),
 }
 

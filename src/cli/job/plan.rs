@@ -1,4 +1,4 @@
-//! ◇ `job plan`: show what registering a job would change.
+//! The `job plan` command.
 
 use bytes::Bytes;
 use http::Method;
@@ -16,20 +16,21 @@ use crate::cli::format::{self, list, number, text};
 use crate::cli::output::{row, table};
 use crate::cli::{alloc_failures, monitor, output};
 
-/// Show what registering a job would change
+/// Preview the changes that submitting a job would make
 ///
-/// Ends with 0 when no allocation would be created or destroyed, 1 when some would, 255 on a failure.
+/// Runs the scheduler without changing any state. Exits with 0 if no allocations would be created
+/// or destroyed, 1 if some would, and 255 on error.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
     source: SourceArgs,
-    /// Show the difference to what is registered
+    /// Show the diff against the current version of the job [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     diff: Option<bool>,
-    /// Show unchanged fields too
+    /// Include unchanged fields in the diff
     #[arg(long)]
     verbose: bool,
-    /// Print the answer as JSON
+    /// Print the plan as JSON
     #[arg(long)]
     json_output: bool,
 }
@@ -55,7 +56,7 @@ async fn plan(args: &Args, connection: &Connection) -> Outcome {
         return Ok(exit_code(&answer));
     }
     if wants_diff {
-        // Nothing to show is no reason to fail: the agent may be older or newer than this program.
+        // A diff that cannot be decoded is omitted, because the agent may run a different version.
         let diff: JobDiff = serde_json::from_value(answer["Diff"].clone()).unwrap_or_default();
         let color = if connection.colors() { Color::On } else { Color::Off };
         output::line(format!("{}\n", diff::text::job(&diff, color, args.verbose)));
@@ -110,7 +111,8 @@ fn dry_run(answer: &Value) -> String {
     format!("{placed}- If submitted now, next periodic launch would be at {next}.\n")
 }
 
-/// Nomad: 1 when something would be placed, stopped, moved or replaced, whatever the diff says.
+/// Returns 1 if the job changed and any allocation would be placed, stopped, migrated or replaced,
+/// as Nomad does.
 fn exit_code(answer: &Value) -> u8 {
     if text(&answer["Diff"], "Type") == "None" {
         return 0;

@@ -1,4 +1,4 @@
-//! ◇ `job restart`: a few allocations at a time, the next when those are back.
+//! The `job restart` command: a rolling restart driven by the CLI.
 
 use std::time::Duration;
 
@@ -15,62 +15,63 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, number, text};
 use crate::cli::{output, resolve};
 
-/// How long one may take to come back.
+/// Maximum time for one allocation to become healthy again.
 const PATIENCE: Duration = Duration::from_mins(10);
-/// How soon its checks are looked at again.
+/// Interval between polls of an allocation's health checks.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// Start the tasks of a job again, one allocation after the other
+/// Restart or reschedule a job's allocations in batches
 ///
-/// The next are restarted when the tasks of those before run again and their checks pass.
+/// Each batch starts once the tasks of the previous batch are running and their health checks pass.
+/// The command stops if an allocation fails or is not healthy within 10 minutes.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// Only this group's; may be given several times
+    /// Task group to restart; repeatable [default: all groups]
     #[arg(long)]
     group: Vec<String>,
-    /// Only this task
+    /// Task to restart [default: all running tasks]
     #[arg(long)]
     task: Option<String>,
-    /// Also tasks that have ended
+    /// Also restart tasks that have finished, such as prestart tasks
     #[arg(long)]
     all_tasks: bool,
-    /// How many at once: a number, or a share of all as in 25%
+    /// Allocations per batch: a number, or a percentage such as 25%
     #[arg(long, value_name = "COUNT", default_value = "1")]
     batch_size: String,
-    /// How long to wait before the next, as in 30s: whoever was told that the last are back needs a moment, too
+    /// Delay between batches, such as 30s; gives load balancers time to pick up restarted instances
     #[arg(long, value_name = "DURATION", default_value = "3s")]
     batch_wait: String,
-    /// Stop the allocations instead, and have others placed, perhaps on other nodes
+    /// Stop the allocations and schedule replacements, possibly on other nodes
     #[arg(long, conflicts_with_all = ["all_tasks", "task"])]
     reschedule: bool,
-    /// With -reschedule: do not wait for shutdown delays
+    /// With -reschedule, ignore `shutdown_delay`
     #[arg(long, requires = "reschedule")]
     no_shutdown_delay: bool,
-    /// Do not ask (it never does; for scripts that pass it)
+    /// Accepted for Nomad compatibility; this command never prompts
     #[arg(long, short = 'y')]
     yes: bool,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
 
 impl Args {
-    /// How many of `all` are restarted at once.
+    /// Returns the batch size for `total` allocations.
     fn at_once(&self, all: usize) -> Result<usize, Failure> {
         let share = self.batch_size.strip_suffix('%');
         let given: Option<usize> = share.unwrap_or(&self.batch_size).parse().ok();
         let count = given.filter(|given| *given > 0 && (share.is_none() || *given <= 100));
         let count = count.ok_or_else(|| {
             let text = format!("Invalid -batch-size \"{}\"", self.batch_size);
-            Failure::new(text).hint("give a number, or a share of all as in 25%")
+            Failure::new(text).hint("use a positive number, or a percentage such as 25%")
         })?;
         Ok(if share.is_some() { (all * count).div_ceil(100) } else { count })
     }
 
-    /// Has a task of an allocation started again, or another allocation take its place.
+    /// Restarts the allocation's tasks, or stops the allocation if `-reschedule` is set.
     async fn restart(&self, client: &Client, id: &str) -> Result<(), Failure> {
         let task = self.task.as_deref().unwrap_or_default();
         if self.reschedule {
@@ -85,7 +86,7 @@ impl Args {
         put(client, &path, &[], &body, "Error restarting allocation").await.map(drop)
     }
 
-    /// Waits until an allocation is well again, or the one that takes its place is.
+    /// Waits until the allocation, or its replacement, is healthy.
     async fn recovered(&self, client: &Client, mut alloc: Value) -> Result<(), Failure> {
         if self.reschedule {
             alloc["ID"] = successor(client, text(&alloc, "ID")).await?.into();
@@ -116,7 +117,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         return Ok(0);
     }
     if args.reschedule && allocs.iter().any(|alloc| text(alloc, "JobType") == "sysbatch") {
-        let failure = Failure::new("Allocations of a sysbatch job have no successors");
+        let failure = Failure::new("Allocations of a sysbatch job cannot be rescheduled");
         return Err(failure.hint("restart them without -reschedule"));
     }
     let (at_once, pause) = (args.at_once(allocs.len())?, args.pause()?);
@@ -144,7 +145,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         for alloc in batch {
             let recovered = args.recovered(&client, alloc.clone());
             let back = tokio::time::timeout(PATIENCE, recovered).await;
-            back.unwrap_or_else(|_| Err(away(alloc, "is not well again after ten minutes")))?;
+            back.unwrap_or_else(|_| Err(away(alloc, "did not become healthy within 10 minutes")))?;
         }
     }
     output::line(format!("==> {}: Job restart finished\n\nJob restarted successfully!", now()));
@@ -153,11 +154,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
 
 fn away(alloc: &Value, what: &str) -> Failure {
     let id = format::id(text(alloc, "ID"), false);
-    Failure::new(format!("Allocation \"{id}\" {what}; those after it were not restarted"))
-        .hint(format!("see `stead alloc status {id}`"))
+    Failure::new(format!("Allocation \"{id}\" {what}; the remaining allocations were not restarted"))
+        .hint(format!("run `stead alloc status {id}`"))
 }
 
-/// An allocation as soon as it is newer than `index`, which becomes its own.
+/// Blocks until the allocation changes after `index`, and updates `index`.
 async fn newer(client: &Client, id: &str, index: &mut u64) -> Result<Value, Failure> {
     let (path, wait) = (format!("/v1/allocation/{}", escape(id)), index.to_string());
     let query = [("index", wait.as_str()), ("namespace", "*")];
@@ -166,7 +167,7 @@ async fn newer(client: &Client, id: &str, index: &mut u64) -> Result<Value, Fail
     answer.json().map_err(failed("Error reading allocation"))
 }
 
-/// Waits for the allocation that takes the place of another, and gives its ID.
+/// Waits for the allocation's replacement, and returns its ID.
 async fn successor(client: &Client, id: &str) -> Result<String, Failure> {
     let mut index = 0;
     loop {
@@ -178,7 +179,7 @@ async fn successor(client: &Client, id: &str) -> Result<String, Failure> {
     }
 }
 
-/// Waits until the tasks that ran before run again, and the checks pass that were made since.
+/// Waits until the previously running tasks have restarted, and all checks have passed since then.
 async fn is_back(client: &Client, before: &Value, task: &str) -> Result<(), Failure> {
     let id = text(before, "ID");
     let mut index = 0;

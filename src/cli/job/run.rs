@@ -1,4 +1,4 @@
-//! ◇ `job run`: register a job and follow what becomes of it.
+//! The `job run` command.
 
 use bytes::Bytes;
 use http::Method;
@@ -12,33 +12,36 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, text};
 use crate::cli::{monitor, output};
 
-/// Register a job, or a new version of it, and follow what becomes of it
+/// Submit a new job or update an existing one
 ///
-/// Ends with 0 when everything was placed, 2 when something could not be, 1 on any other failure.
+/// Monitors the resulting evaluation and deployment unless -detach is given. Exits with 0 on
+/// success, 2 if an allocation could not be placed, and 1 on any other error, including a failed
+/// deployment.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
     source: SourceArgs,
-    /// Return after the registration and print the evaluation's id
+    /// Print the evaluation ID and exit without monitoring it
     #[arg(long)]
     detach: bool,
-    /// Register only if the job's modify index is this; 0 if the job does not exist
+    /// Submit only if the job's modify index equals this value; 0 requires that the job does not
+    /// exist
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
-    /// Priority of the evaluation, instead of the job's
+    /// Priority of the evaluation [default: the job's priority]
     #[arg(long, value_name = "1-100")]
     eval_priority: Option<u64>,
-    /// Print the job as JSON and register nothing
+    /// Print the parsed job as JSON instead of submitting it
     #[arg(long)]
     output: bool,
-    /// Keep the counts of a job that was scaled
+    /// Keep the current task group counts instead of those in the file
     #[arg(long)]
     preserve_counts: bool,
-    /// Keep the resources of a job that was scaled
+    /// Keep the current task resources instead of those in the file
     #[arg(long)]
     preserve_resources: bool,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -74,7 +77,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         if !eval.is_empty() {
             output::line(format!("Evaluation ID: {eval}"));
         } else if parsed.job["Periodic"].is_object() {
-            // As the servers have it: with what the file leaves out.
+            // Read the job back to get the defaults that the server filled in.
             let path = format!("/v1/job/{}", escape(text(&parsed.job, "ID")));
             let job: Value = client.get_json(&path, &parsed.place()).await.unwrap_or_default();
             if let Some(next) = format::next_launch(&job["Periodic"], clock::unix_nanos()) {
@@ -86,7 +89,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     monitor::evaluation(&client, eval, args.verbose).await
 }
 
-/// Says which index the job has when it is not the one that was asked for.
+/// Converts a submission error, using Nomad's wording for a `-check-index` mismatch.
 fn refused(error: ClientError) -> Failure {
     let chain = stead_sys::error::chain(&error);
     if let Some(at) = chain.find("Enforcing job modify index") {

@@ -1,4 +1,4 @@
-//! ◇ `job scale`, `job scaling-events`: counts of groups, and what changed them.
+//! The `job scale` and `job scaling-events` commands.
 
 use serde_json::{Value, json};
 
@@ -19,15 +19,15 @@ async fn groups(client: &Client, namespace: &str, id: &str) -> Result<Value, Fai
     Ok(status["TaskGroups"].clone())
 }
 
-/// Change how many allocations a group of a job has
+/// Change the count of a task group
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// The group, unless the job has only one, and the count
+    /// Task group and new count; the group may be omitted if the job has only one
     #[arg(required = true, num_args = 1..=2, value_names = ["group", "count"])]
     group_and_count: Vec<String>,
-    /// Only if the job's modify index is this
+    /// Scale only if the job's modify index equals this value
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         _ => return Err(Failure::new("This command takes a job, a group, and a count")),
     };
     let count: u32 = count.parse().map_err(|_| {
-        // Nomad: the words of Go's standard library.
+        // Nomad's error text, which comes from Go's `strconv`.
         Failure::new(format!(
             "Failed to convert count string to int: strconv.Atoi: parsing \"{count}\": invalid syntax"
         ))
@@ -67,7 +67,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     args.follow.changed(&client, &answer).await
 }
 
-/// The group of a job that has only one.
+/// Returns the job's only task group, or fails if it has several.
 async fn only_group(client: &Client, namespace: &str, id: &str) -> Result<String, Failure> {
     let groups = groups(client, namespace, id).await?;
     let names: Vec<&str> =
@@ -76,15 +76,15 @@ async fn only_group(client: &Client, namespace: &str, id: &str) -> Result<String
         return Ok((*only).to_owned());
     }
     let names = names.join(", ");
-    Err(Failure::new(format!("Job \"{id}\" has several groups; name one of them: {names}")))
+    Err(Failure::new(format!("Job \"{id}\" has several task groups; specify one of: {names}")))
 }
 
-/// Show what changed the counts of a job
+/// List the scaling events of a job
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct EventsArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// Show whole ids and more columns
+    /// Show full IDs and additional columns
     #[arg(long)]
     verbose: bool,
 }

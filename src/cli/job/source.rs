@@ -1,4 +1,4 @@
-//! ◇ The job file that `run`, `plan` and `validate` read, with its variables.
+//! Reads and parses the job file and its variables for `job run`, `job plan` and `job validate`.
 
 use serde_json::{Value, json};
 use stead_sys::http_client::Way;
@@ -6,37 +6,38 @@ use stead_sys::http_client::Way;
 use crate::cli::connection::Connection;
 use crate::cli::exit::Failure;
 
-/// A job file and its variables
+/// Job file and variable flags
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct SourceArgs {
-    /// The job file or its URL; - for standard input
+    /// Job file: a path, an HTTP(S) URL, or `-` for stdin
     #[arg(value_name = "path")]
     pub(in crate::cli) path: String,
-    /// The file is the JSON that -output prints
+    /// Parse the job file as API JSON, as printed by `job run -output`
     #[arg(long)]
     pub(in crate::cli) json: bool,
-    /// Refuse variables that the job does not declare [default: true]
+    /// Reject variables that the job does not declare [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(in crate::cli) hcl2_strict: Option<bool>,
-    /// A value for a variable of the job
+    /// Value of an HCL variable; repeatable
     #[arg(long, value_name = "NAME=VALUE", allow_hyphen_values = true)]
     pub(in crate::cli) var: Vec<String>,
-    /// A file of values for variables of the job
+    /// File of HCL variable values; repeatable
     #[arg(long, value_name = "FILE")]
     pub(in crate::cli) var_file: Vec<String>,
-    /// Kept for scripts that pass it: stead has no Consul
+    /// Accepted for Nomad compatibility; stead has no Consul integration
     #[arg(long, hide = true)]
     consul_namespace: Option<String>,
-    /// Kept for scripts that pass it: stead has no Vault
+    /// Accepted for Nomad compatibility; stead has no Vault integration
     #[arg(long, hide = true)]
     vault_namespace: Option<String>,
-    /// Kept for scripts that pass it: stead has no Sentinel policies
+    /// Accepted for Nomad compatibility; stead has no Sentinel policies
     #[arg(long, hide = true)]
     policy_override: bool,
 }
 
 impl SourceArgs {
-    /// What was said of the file, to be typed again with a blank behind it.
+    /// Returns the parsing flags, shell-quoted and each followed by a space, for a suggested
+    /// command line.
     pub(in crate::cli) fn flags(&self) -> String {
         let quoted = |text: &String| {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || "=_-./:,@%+".contains(c);
@@ -51,23 +52,24 @@ impl SourceArgs {
     }
 }
 
-/// A job as it was read.
+/// A parsed job file.
 #[derive(Debug)]
 pub(in crate::cli) struct Parsed {
-    /// In the API's shape.
+    /// The job as API JSON.
     pub(in crate::cli) job: Value,
-    /// What it was read from, for the servers to keep.
+    /// The original source and variables, which the servers store.
     pub(in crate::cli) submission: Value,
 }
 
 impl Parsed {
-    /// Where the job belongs, as a request says it: its own file goes before what the command line says.
+    /// Returns the `namespace` query parameter. The job file's namespace takes precedence over
+    /// `-namespace`.
     pub(in crate::cli) fn place(&self) -> [(&str, &str); 1] {
         [("namespace", self.job["Namespace"].as_str().unwrap_or("default"))]
     }
 }
 
-/// Reads the job file; errors name file, line and column.
+/// Reads and parses the job file. Errors include the file, line and column.
 pub(in crate::cli) async fn read(
     args: &SourceArgs,
     connection: &Connection,
@@ -79,7 +81,7 @@ pub(in crate::cli) async fn read(
             stead_jobspec::format_error(&error)
         ));
         if [".yml", ".yaml"].iter().any(|end| args.path.ends_with(end)) {
-            return failure.hint("a job is written in HCL, not as for Docker Compose: `stead job init` writes one to begin with");
+            return failure.hint("jobs are written in HCL, not Docker Compose YAML; `stead job init` writes an example");
         }
         failure
     };
@@ -120,7 +122,7 @@ pub(in crate::cli) async fn read(
     Ok(Parsed { job, submission })
 }
 
-/// What the servers keep of the source: its text, and the values of variables as they were given.
+/// Builds the job submission: the source text and the variable values as given.
 fn submission(
     args: &SourceArgs,
     source: &stead_jobspec::Source,
@@ -145,7 +147,7 @@ fn submission(
     })
 }
 
-/// Checks a job without an agent: the number of errors, their text, and warnings.
+/// Validates a job without an agent. Returns the number of errors, their text and the warnings.
 pub(in crate::cli) fn validate_here(job: Value) -> Result<(usize, String, String), Failure> {
     let (job, dropped) = stead_api::job::Job::decode(job)
         .map_err(|error| Failure::of("Error validating job", &error))?;

@@ -1,4 +1,4 @@
-//! ◇ `job status`: show jobs, or one in detail.
+//! The `job status` command.
 
 use std::collections::BTreeMap;
 
@@ -17,30 +17,30 @@ use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::Form;
 use crate::cli::{monitor, resolve};
 
-/// Show jobs, or one in detail
+/// List jobs, or show the status of one job
 #[derive(Debug, Default, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix; omit it to list jobs
     job: Option<String>,
-    /// Without allocations
+    /// Show only the job's basic information
     #[arg(long)]
     short: bool,
-    /// With its evaluations
+    /// Also list the job's evaluations
     #[arg(long)]
     evals: bool,
-    /// With allocations of earlier jobs of the same ID
+    /// Include allocations of purged jobs with the same ID
     #[arg(long)]
     all_allocs: bool,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids and more columns
+    /// Show full IDs and additional columns
     #[arg(long)]
     verbose: bool,
 }
 
 impl Args {
-    /// All of `job`, or the list.
+    /// Returns the arguments to show `job`, or to list all jobs if it is `None`.
     pub(in crate::cli) fn of(job: Option<String>, verbose: bool) -> Self {
         Self { job, verbose, ..Self::default() }
     }
@@ -88,11 +88,11 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if let Some(text) = rescheduled(&allocs, &evals, args.verbose) {
         output::line(format!("\nFuture Rescheduling Attempts\n{text}"));
     }
-    // An earlier job of the same name may have had one.
+    // The latest deployment may belong to a purged job with the same ID.
     if latest["JobCreateIndex"] == job["CreateIndex"] {
         output::line(format!("\nLatest Deployment\n{}", deployment::latest(&latest, args.verbose)));
     }
-    // Nomad's older servers have no actions.
+    // Older Nomad servers lack the actions endpoint.
     let actions: Value =
         client.get_json(&format!("{base}/actions"), &query).await.unwrap_or_default();
     if let Some(actions) = actions_table(&actions) {
@@ -103,7 +103,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// Why the newest allocations of a job do not run that should.
+/// Prints why the newest failed or pending allocations of the current job version are not running.
 fn tell_troubles(job: &Value, allocs: &[Value], verbose: bool) {
     const MOST: usize = 3;
     let is_stuck = |alloc: &&Value| {
@@ -120,7 +120,7 @@ fn tell_troubles(job: &Value, allocs: &[Value], verbose: bool) {
     troubles.hint().into_iter().for_each(output::note);
 }
 
-/// When failed allocations are tried again, a line for each group.
+/// Formats the next reschedule attempt of each task group.
 fn rescheduled(allocs: &[Value], evals: &[Value], verbose: bool) -> Option<String> {
     let now = clock::unix_nanos();
     let mut groups = BTreeMap::new();
@@ -139,7 +139,7 @@ fn rescheduled(allocs: &[Value], evals: &[Value], verbose: bool) -> Option<Strin
     (rows.len() > 1).then(|| table(&rows))
 }
 
-/// Nomad: what scripts get of a job is what belongs to it.
+/// Fetches the object that Nomad prints for a job with `-json` or `-t`.
 async fn whole(
     client: &Client,
     id: &str,
@@ -199,7 +199,7 @@ fn type_of(job: &Value) -> String {
     text
 }
 
-/// The table of jobs.
+/// Formats a table of jobs.
 pub(in crate::cli) fn list_table(jobs: &[Value]) -> String {
     let mut rows = vec![row(["ID", "Type", "Priority", "Status", "Submit Date"])];
     rows.extend(jobs.iter().map(|job| {
@@ -282,7 +282,7 @@ fn summary_table(summary: &Value) -> String {
     table(&rows)
 }
 
-/// A job that others are made from: what it asks for, and those others.
+/// Prints the details and child jobs of a periodic or parameterized job.
 async fn children(
     client: &Client,
     job: &Value,
@@ -323,7 +323,8 @@ async fn children(
     Ok(())
 }
 
-/// The version of the job that an allocation runs: whole ones have it in their job.
+/// Returns an allocation's job version. List stubs have `JobVersion`, and full allocations embed
+/// the job.
 fn version(alloc: &Value) -> i64 {
     let of =
         if alloc["JobVersion"].is_null() { &alloc["Job"]["Version"] } else { &alloc["JobVersion"] };
@@ -348,7 +349,7 @@ fn evals_table(evals: &[Value], verbose: bool) -> String {
     table(&rows)
 }
 
-/// Why something could not be placed when that was last tried, while an evaluation waits for it.
+/// Formats the most recent placement failure, if an evaluation is still blocked.
 fn placement_failure(evals: &[Value]) -> Option<String> {
     let blocked = evals.iter().any(|eval| text(eval, "Status") == "blocked");
     let failed =
@@ -369,7 +370,7 @@ fn placement_failure(evals: &[Value]) -> Option<String> {
     Some(text.join("\n"))
 }
 
-/// The table of allocations.
+/// Formats a table of allocations, newest first.
 pub(in crate::cli) fn allocs_table(allocs: &[Value], verbose: bool) -> String {
     if allocs.is_empty() {
         return "No allocations placed".to_owned();

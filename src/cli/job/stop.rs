@@ -1,4 +1,4 @@
-//! ◇ `job stop`: stop jobs and follow how they end.
+//! The `job stop` command.
 
 use http::Method;
 use serde_json::Value;
@@ -9,32 +9,34 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
 use crate::cli::{monitor, output, resolve};
 
-/// Stop jobs and follow how they end
+/// Stop jobs
+///
+/// A stopped job keeps its history and can be started again, unless -purge is given.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The jobs: their IDs or the beginnings of them
+    /// Job IDs or ID prefixes
     #[arg(required = true)]
     jobs: Vec<String>,
-    /// Return at once and print the evaluations' ids
+    /// Print the evaluation IDs and exit without monitoring them
     #[arg(long)]
     detach: bool,
-    /// Remove the job and its versions instead of keeping it stopped
+    /// Also delete the job and its version history
     #[arg(long)]
     purge: bool,
-    /// Stop it in all regions
+    /// Stop a multi-region job in all regions
     #[arg(long)]
     global: bool,
-    /// Do not wait for shutdown delays
+    /// Ignore `shutdown_delay` and stop the tasks immediately
     #[arg(long)]
     no_shutdown_delay: bool,
-    /// Priority of the evaluation, instead of the job's
+    /// Priority of the evaluation [default: the job's priority]
     #[arg(long, value_name = "1-100")]
     eval_priority: Option<u64>,
-    /// Do not ask
+    /// Skip the confirmation prompt for a job that is matched by prefix
     #[arg(long, short = 'y')]
     yes: bool,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -45,7 +47,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     for prefix in &args.jobs {
         match stop(&client, &args, prefix).await {
             Ok(ended) => code = code.max(ended),
-            // One that cannot be stopped keeps the others from nothing.
+            // Continue with the remaining jobs.
             Err(other) => {
                 if let Some(Failure { text, .. }) = failure.replace(other) {
                     output::note(text);
@@ -92,6 +94,6 @@ async fn stop(client: &Client, args: &Args, prefix: &str) -> Outcome {
         return Ok(0);
     }
     let followed = monitor::evaluation(client, eval, args.verbose).await?;
-    // A deployment that was going on is cancelled by this; that is no failure.
+    // Stopping a job cancels its running deployment, which is not an error.
     Ok(if followed == monitor::NOT_DEPLOYED { 0 } else { followed })
 }

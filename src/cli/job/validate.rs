@@ -1,4 +1,4 @@
-//! ◇ `job validate`: check a job without registering it.
+//! The `job validate` command.
 
 use bytes::Bytes;
 use http::Method;
@@ -11,9 +11,10 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{list, text};
 use crate::cli::output;
 
-/// Check a job without registering it
+/// Check a job file without submitting it
 ///
-/// Asks the servers when an agent is there; without one, checks what can be checked here.
+/// The servers validate the job if an agent is reachable. Otherwise it is validated locally,
+/// without the checks that need cluster state.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
     #[command(flatten)]

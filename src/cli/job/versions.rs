@@ -1,4 +1,4 @@
-//! ◇ `job history|revert|start|tag`: versions of a job.
+//! The `job history`, `job revert`, `job start` and `job tag` commands.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -14,17 +14,17 @@ use crate::cli::output::{self, pairs};
 use crate::cli::output_format::Form;
 use crate::cli::resolve;
 
-/// What versions of a job are compared with.
+/// The base that each job version is diffed against.
 #[derive(Clone, Copy)]
 enum Diffs<'a> {
     None,
-    /// Each with the one before it.
+    /// The preceding version.
     ToEarlier,
-    /// All with the one that a parameter of the API names.
+    /// One fixed version, selected by a query parameter and its value.
     To(&'static str, &'a str),
 }
 
-/// A job's versions, newest first, and how they differ.
+/// Fetches a job's versions, newest first, and the requested diffs.
 async fn versions(
     client: &Client,
     (namespace, id): (&str, &str),
@@ -40,24 +40,24 @@ async fn versions(
     client.get_json(&path, &query).await.map_err(failed("Error retrieving job versions"))
 }
 
-/// Show what a job was before
+/// List the versions of a job
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct HistoryArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// With what each version changed
+    /// Diff each version against its predecessor
     #[arg(short = 'p')]
     diffs: bool,
-    /// With how each version differs from this one
+    /// Diff each version against this version
     #[arg(long, value_name = "VERSION", conflicts_with = "diff_tag")]
     diff_version: Option<String>,
-    /// With how each version differs from the one that somebody called so
+    /// Diff each version against the version with this tag
     #[arg(long, value_name = "TAG")]
     diff_tag: Option<String>,
-    /// With the whole job of each version
+    /// Print the full job definition of each version
     #[arg(long, conflicts_with_all = ["json", "t"])]
     full: bool,
-    /// Only this version
+    /// Job version to show [default: all versions]
     #[arg(long, value_name = "VERSION")]
     version: Option<i64>,
     #[command(flatten)]
@@ -99,7 +99,8 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
             rows.push(("Tag Description", text(tag, "Description").to_owned()));
         }
         if let Some(diff) = list(&found, "Diffs").get(at) {
-            // Nothing to show is no reason to fail: the agent may be older or newer than this program.
+            // A diff that cannot be decoded is omitted, because the agent may run a different
+            // version.
             let diff: JobDiff = serde_json::from_value(diff.clone()).unwrap_or_default();
             rows.push(("Diff", String::new()));
             blocks.push(diff::text::job(&diff, color, false));
@@ -114,7 +115,7 @@ pub(in crate::cli) async fn history(args: HistoryArgs, connection: &Connection) 
     Ok(0)
 }
 
-/// Puts each block below one of the last lines of `head`.
+/// Inserts each block after the corresponding one of the last `blocks.len()` lines of `head`.
 fn with_blocks(head: &str, blocks: &[String]) -> String {
     let lines: Vec<&str> = head.lines().collect();
     let (plain, headings) = lines.split_at(lines.len().saturating_sub(blocks.len()));
@@ -122,12 +123,12 @@ fn with_blocks(head: &str, blocks: &[String]) -> String {
     plain.iter().map(|line| (*line).to_owned()).chain(blocks).collect::<Vec<_>>().join("\n")
 }
 
-/// Go back to an earlier version of a job
+/// Revert a job to an earlier version
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct RevertArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// The version, or the name somebody gave it
+    /// Version number or tag to revert to
     #[arg(value_name = "version|tag")]
     version: String,
     #[command(flatten)]
@@ -163,10 +164,12 @@ async fn go_back(
     follow.changed(client, &answer).await
 }
 
-/// Start a stopped job again
+/// Start stopped jobs
+///
+/// Resubmits the most recent version of each job that was not stopped.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct StartArgs {
-    /// The jobs: their IDs or the beginnings of them
+    /// Job IDs or ID prefixes
     #[arg(required = true)]
     jobs: Vec<String>,
     #[command(flatten)]
@@ -184,7 +187,7 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
             return Err(Failure::new(format!("Job \"{id}\" is not stopped")));
         }
         let last = versions.iter().find(|job| !is_true(job, "Stop")).ok_or_else(|| {
-            Failure::new(format!("No version of job \"{id}\" that ran is kept: register it again"))
+            Failure::new(format!("Job \"{id}\" has no running version left in its history\nhint: submit it again with `stead job run`"))
         })?;
         if args.follow.detach {
             output::line("Job start successful");
@@ -197,34 +200,36 @@ pub(in crate::cli) async fn start(args: StartArgs, connection: &Connection) -> O
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Tag {
-    /// Name a version, which also keeps it
+    /// Tag a job version
     Apply(TagArgs),
-    /// Take a name away
+    /// Remove a tag from a job version
     Unset(UntagArgs),
 }
 
-/// Name a version of a job; a version with a name is kept
+/// Tag a job version
+///
+/// Tagged versions are never garbage-collected.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct TagArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// The name
+    /// Tag name
     #[arg(long)]
     name: String,
-    /// The version [default: the latest]
+    /// Job version to tag [default: the latest]
     #[arg(long)]
     version: Option<i64>,
-    /// What for
+    /// Description of the tag
     #[arg(long, default_value = "")]
     description: String,
 }
 
-/// Take the name of a version away
+/// Remove a tag from a job version
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct UntagArgs {
-    /// The job: its ID or the beginning of it
+    /// Job ID or ID prefix
     job: String,
-    /// The name
+    /// Tag name
     #[arg(long)]
     name: String,
 }

@@ -1,4 +1,4 @@
-//! ◇ `node eligibility|drain`.
+//! The `node drain` and `node eligibility` commands.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::{self, text};
 use crate::cli::{output, resolve};
 
-/// Which node
+/// Selects one node
 #[derive(Debug, clap::Args)]
 struct Target {
-    /// The node: its id or the beginning of it
+    /// Node ID or ID prefix; required unless -self is given
     node: Option<String>,
-    /// The node of the agent that is asked
+    /// Select the local agent's node
     #[arg(long = "self")]
     own: bool,
 }
@@ -33,15 +33,17 @@ impl Target {
     }
 }
 
-/// Allow or forbid new allocations on a node
+/// Enable or disable scheduling on a node
+///
+/// Existing allocations keep running. Use `node drain` to move them.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct EligibilityArgs {
     #[command(flatten)]
     target: Target,
-    /// Allow
+    /// Mark the node as eligible for new allocations
     #[arg(long)]
     enable: bool,
-    /// Forbid
+    /// Mark the node as ineligible for new allocations
     #[arg(long)]
     disable: bool,
 }
@@ -63,46 +65,49 @@ pub(in crate::cli) async fn eligibility(args: EligibilityArgs, connection: &Conn
     Ok(0)
 }
 
-/// Move allocations off a node, or stop moving them
+/// Start or cancel migrating all allocations off a node
+///
+/// A draining node is ineligible for new allocations. The command monitors the drain unless -detach
+/// is given; interrupting it does not cancel the drain.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each flag that Nomad has")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct DrainArgs {
     #[command(flatten)]
     target: Target,
-    /// Begin
+    /// Start draining the node
     #[arg(long)]
     enable: bool,
-    /// Stop
+    /// Cancel the drain
     #[arg(long)]
     disable: bool,
-    /// How long it may take, in seconds with a unit: 1h, 30m [default: 1h]
+    /// Time after which remaining allocations are stopped, such as 30m [default: 1h]
     #[arg(long)]
     deadline: Option<String>,
-    /// It may take for ever
+    /// Wait for migrations without a deadline
     #[arg(long)]
     no_deadline: bool,
-    /// At once
+    /// Stop all allocations now, without waiting for migration
     #[arg(long)]
     force: bool,
-    /// Leave system jobs
+    /// Leave the allocations of system jobs running
     #[arg(long)]
     ignore_system: bool,
-    /// Leave the node ineligible when the drain is stopped
+    /// With -disable, keep the node ineligible for scheduling
     #[arg(long)]
     keep_ineligible: bool,
-    /// Return at once
+    /// Exit without monitoring the drain
     #[arg(long)]
     detach: bool,
-    /// Only follow a drain that goes on
+    /// Monitor a drain in progress without changing it
     #[arg(long)]
     monitor: bool,
-    /// Do not ask
+    /// Accepted for Nomad compatibility; this command never prompts
     #[arg(long, short = 'y')]
     yes: bool,
-    /// Why
+    /// Message to record with the drain
     #[arg(short = 'm', value_name = "MESSAGE")]
     message: Option<String>,
-    /// Facts to keep with the drain; may be given several times
+    /// Metadata to record with the drain; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
 }
@@ -142,7 +147,7 @@ pub(in crate::cli) async fn drain(args: DrainArgs, connection: &Connection) -> O
     follow(&client, id).await
 }
 
-/// What is kept with a drain.
+/// Collects the drain's metadata from `-m` and `-meta`.
 fn facts(args: &DrainArgs) -> Result<BTreeMap<&str, &str>, Failure> {
     let message = args.message.as_deref().map(|message| Ok(("message", message)));
     let pairs = args.meta.iter().map(|pair| {
@@ -156,7 +161,7 @@ fn tell(what: &str) {
     output::line(format!("{}: {what}", format::time(clock::unix_nanos())));
 }
 
-/// Tells what becomes of a node's allocations until its drain is over.
+/// Prints allocation status changes until the node's drain completes.
 async fn follow(client: &Client, id: &str) -> Outcome {
     let what = "Error monitoring node drain";
     let (node, allocs) =
@@ -164,7 +169,8 @@ async fn follow(client: &Client, id: &str) -> Outcome {
     let mut seen: BTreeMap<String, String> = BTreeMap::new();
     let mut index = 0;
     loop {
-        // The node is looked at again though no allocation changed: system jobs may stay.
+        // The wait is short because the drain can complete without an allocation change, when
+        // system jobs remain.
         let after = index.to_string();
         let query = [("index", after.as_str()), ("wait", "1s")];
         let answer = client.get(&allocs, &query).await.map_err(failed(what))?;

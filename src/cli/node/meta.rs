@@ -1,4 +1,4 @@
-//! ◇ `node meta apply|read`, `node config`: what a node is told, and whom it asks.
+//! The `node meta apply`, `node meta read` and `node config` commands.
 
 use std::collections::BTreeMap;
 
@@ -13,30 +13,32 @@ use crate::cli::{format, output, resolve};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Set or remove metadata while the node runs; jobs may be constrained by it
+    /// Set or unset a node's dynamic metadata
     Apply(ApplyArgs),
-    /// Show metadata, and where it is from
+    /// Show a node's static and dynamic metadata
     Read(ReadArgs),
 }
 
-/// Set or remove metadata of a node while it runs
+/// Set or unset a node's dynamic metadata
+///
+/// Changes take effect without restarting the agent, and can be used in job constraints.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ApplyArgs {
-    /// The node [default: that of the agent that is asked]
+    /// Node ID or ID prefix [default: the local agent's node]
     #[arg(long, value_name = "NODE")]
     node_id: Option<String>,
-    /// Keys to remove, with commas between them
+    /// Keys to remove, comma-separated
     #[arg(long, value_name = "KEYS", default_value = "")]
     unset: String,
-    /// What is set
+    /// Keys and values to set
     #[arg(value_name = "key=value")]
     set: Vec<String>,
 }
 
-/// Show metadata of a node
+/// Show a node's static and dynamic metadata
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ReadArgs {
-    /// The node [default: that of the agent that is asked]
+    /// Node ID or ID prefix [default: the local agent's node]
     #[arg(long, value_name = "NODE")]
     node_id: Option<String>,
     #[command(flatten)]
@@ -68,7 +70,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
                 .collect();
             for pair in &args.set {
                 let (key, value) = pair.split_once('=').ok_or_else(|| {
-                    Failure::new(format!("\"{pair}\" is not of the form key=value"))
+                    Failure::new(format!("invalid metadata \"{pair}\": expected key=value"))
                 })?;
                 meta.insert(key, Some(value));
             }
@@ -106,13 +108,13 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     Ok(0)
 }
 
-/// Show which servers the agent that is asked speaks to
+/// Show or update a client's server list
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ConfigArgs {
-    /// Show the servers: what is done when nothing else is asked for
+    /// List the known servers (the default action)
     #[arg(long)]
     servers: bool,
-    /// Have a node that is no server find them at these addresses from now on
+    /// Server addresses that replace the list; only on agents without the server role
     #[arg(long, num_args = 1.., value_name = "ADDR", conflicts_with = "servers")]
     update_servers: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! ◇ `node …`.
+//! The `node` commands.
 
 mod act;
 mod meta;
@@ -10,19 +10,19 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show nodes, or one in detail
+    /// List nodes, or show the status of one node
     Status(status::Args),
-    /// Allow or forbid new allocations on a node
+    /// Enable or disable scheduling on a node
     Eligibility(act::EligibilityArgs),
-    /// Move allocations off a node, or stop moving them
+    /// Start or cancel migrating all allocations off a node
     Drain(act::DrainArgs),
-    /// Work with a node's metadata
+    /// Read or change a node's metadata
     #[command(subcommand)]
     Meta(meta::Command),
-    /// Work with pools of nodes
+    /// Manage node pools
     #[command(subcommand)]
     Pool(pool::Command),
-    /// Show which servers the agent that is asked speaks to
+    /// Show or update a client's server list
     Config(meta::ConfigArgs),
 }
 

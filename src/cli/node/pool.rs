@@ -1,4 +1,4 @@
-//! ◇ `node pool …`: apply, delete, info, jobs, list, nodes.
+//! The `node pool` commands: `apply`, `delete`, `info`, `jobs`, `list` and `nodes`.
 
 use http::Method;
 use serde_json::Value;
@@ -15,40 +15,40 @@ use crate::cli::{job, namespace, spec};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Make a pool, or change it
+    /// Create or update a node pool
     Apply(ApplyArgs),
-    /// Remove a pool
+    /// Delete a node pool
     Delete(NameArgs),
-    /// Show a pool
+    /// Show the details of a node pool
     Info(NameArgs),
-    /// Show the jobs of a pool
+    /// List the jobs in a node pool
     Jobs(NameArgs),
-    /// Show all pools
+    /// List node pools
     List(ListArgs),
-    /// Show the nodes of a pool
+    /// List the nodes in a node pool
     Nodes(NameArgs),
 }
 
-/// Make a pool, or change it
+/// Create or update a node pool
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ApplyArgs {
-    /// A file that describes it; - for standard input
+    /// Specification file (`-` for stdin)
     #[arg(value_name = "input")]
     file: String,
-    /// The file is JSON, as the API has it
+    /// Parse the specification as API JSON instead of HCL
     #[arg(long)]
     json: bool,
 }
 
-/// A node pool
+/// Selects one node pool
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct NameArgs {
-    /// Its name
+    /// Node pool name
     #[arg(value_name = "node-pool")]
     name: String,
 }
 
-/// Show all pools
+/// List node pools
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ListArgs {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! ◇ `node status`: show nodes, or one in detail.
+//! The `node status` command.
 
 use serde_json::{Value, json};
 use stead_api::duration;
@@ -13,48 +13,48 @@ use crate::cli::output::{self, pairs, row, table};
 use crate::cli::output_format::Form;
 use crate::cli::resolve;
 
-/// Show nodes, or one in detail
+/// List nodes, or show the status of one node
 #[derive(Debug, Default, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each flag that Nomad has")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct Args {
-    /// The node: its id or the beginning of it
+    /// Node ID or ID prefix; omit it to list nodes
     node: Option<String>,
-    /// The node of the agent that is asked
+    /// Show the local agent's node
     #[arg(long = "self")]
     own: bool,
-    /// Without allocations, attributes and use
+    /// Omit events and resource usage
     #[arg(long)]
     short: bool,
-    /// Only ids
+    /// List only node IDs
     #[arg(long)]
     quiet: bool,
-    /// With the number of running allocations
+    /// Add a column with the number of running allocations to the list
     #[arg(long)]
     allocs: bool,
-    /// With the operating system
+    /// Add a column with the operating system to the list
     #[arg(long)]
     os: bool,
-    /// Only those that match an expression
+    /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
-    /// So many at once
+    /// Maximum number of results per page [default: no limit]
     #[arg(long, value_name = "COUNT")]
     per_page: Option<u32>,
-    /// Where the page begins, as the page before said
+    /// Pagination token printed by the previous page
     #[arg(long, value_name = "TOKEN")]
     page_token: Option<String>,
     #[command(flatten)]
     form: Form,
-    /// Show whole ids and more
+    /// Show full IDs, driver details, attributes and metadata
     #[arg(long)]
     verbose: bool,
-    /// With what is used on the host (shown anyway)
+    /// Accepted for Nomad compatibility; host resource usage is always shown
     #[arg(long)]
     stats: bool,
 }
 
 impl Args {
-    /// All of `node`.
+    /// Returns the arguments to show `node`.
     pub(in crate::cli) fn of(node: String, verbose: bool) -> Self {
         Self { node: Some(node), verbose, ..Self::default() }
     }
@@ -80,7 +80,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     if !args.short {
         output::line(format!("\n{}", events(&node, args.verbose)));
         output::line(format!("\nAllocated Resources\n{}", allocated(&node, &allocs)));
-        // A node that is not reached has no numbers.
+        // An unreachable node has no usage statistics.
         if let Some(stats) = stats {
             let used_by_allocs = used_by_allocs(&client, &node, &allocs).await;
             output::line(format!("\nAllocation Resource Utilization\n{used_by_allocs}"));
@@ -96,14 +96,14 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// The node of the agent that is asked.
+/// Fetches the node of the agent that the client is connected to.
 pub(in crate::cli) async fn own_node(client: &Client) -> Result<Value, Failure> {
     let agent: Value = client
         .get_json("/v1/agent/self", &[])
         .await
         .map_err(failed("Error querying agent info"))?;
     match text(&agent["stats"]["client"], "node_id") {
-        "" => Err(Failure::new("The agent that is asked is no client")),
+        "" => Err(Failure::new("The agent is not running as a client, so -self does not select a node")),
         id => resolve::node(client, id).await,
     }
 }
@@ -255,12 +255,12 @@ fn events(node: &Value, verbose: bool) -> String {
     format!("Node Events\n{}", table(&rows))
 }
 
-/// What the tasks of a node use at the moment, of what it has for them.
+/// Formats the current usage of the node's allocations against its allocatable capacity.
 async fn used_by_allocs(client: &Client, node: &Value, allocs: &[Value]) -> String {
     let (mut ticks, mut memory) = (0.0, 0);
     for alloc in allocs.iter().filter(|alloc| text(alloc, "ClientStatus") == "running") {
         let path = format!("/v1/client/allocation/{}/stats", escape(text(alloc, "ID")));
-        // One that just ended uses nothing.
+        // An allocation that has just stopped counts as zero.
         let stats: Value = client.get_json(&path, &[]).await.unwrap_or_default();
         let used = &stats["ResourceUsage"];
         ticks += used["CpuStats"]["TotalTicks"].as_f64().unwrap_or(0.0);
@@ -275,7 +275,7 @@ async fn used_by_allocs(client: &Client, node: &Value, allocs: &[Value]) -> Stri
     table(&rows)
 }
 
-/// What a node has for tasks: MHz, and MiB of memory and disk.
+/// Returns the node's allocatable CPU (MHz), memory (MiB) and disk (MiB).
 fn room(node: &Value) -> [i64; 3] {
     let (total, kept) = (&node["NodeResources"], &node["ReservedResources"]);
     [("Cpu", "CpuShares"), ("Memory", "MemoryMB"), ("Disk", "DiskMB")]

@@ -1,4 +1,4 @@
-//! ◇ `operator api`: ask the agent's API as it is.
+//! The `operator api` command.
 
 use std::fmt::Write as _;
 use std::io::Read as _;
@@ -12,43 +12,47 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
-/// Ask the agent's API as it is
+/// Send a raw request to the HTTP API
+///
+/// Uses the same address, token and TLS settings as other commands, and prints the response body
+/// unchanged.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The path, such as /v1/jobs
+    /// Request path, such as /v1/jobs
     path: String,
-    /// What is sent: text, @file, or - for standard input; what is piped in is sent without it
+    /// Request body: literal text, @FILE, or `-` for stdin [default: stdin, if it is a pipe or
+    /// file]
     body: Option<String>,
-    /// The method [default: GET, PUT with a body]
+    /// HTTP method [default: GET, or PUT if there is a body]
     #[arg(short = 'X', value_name = "METHOD")]
     method: Option<String>,
-    /// A header to send, as in 'X-Name: value'; may be given several times
+    /// Request header, as 'Name: value'; repeatable
     #[arg(short = 'H', value_name = "HEADER")]
     headers: Vec<String>,
-    /// Only what matches an expression
+    /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
-    /// Print how curl would ask the same, and ask nothing
+    /// Print an equivalent curl command instead of sending the request
     #[arg(long)]
     dryrun: bool,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
     let body = match args.body.as_deref() {
-        // Nomad: what is piped in is sent.
+        // As in Nomad, piped input becomes the request body.
         None => if is_piped() { Some(piped()?) } else { None }.filter(|bytes| !bytes.is_empty()),
         Some("-") => Some(piped()?),
         Some(text) => match text.strip_prefix('@') {
             Some(file) => Some(
                 std::fs::read(file)
-                    .map_err(|error| Failure::of(&format!("read {file}"), &error))?,
+                    .map_err(|error| Failure::of(&format!("failed to read {file}"), &error))?,
             ),
             None => Some(text.as_bytes().to_vec()),
         },
     };
     let method = match (&args.method, &body) {
         (Some(method), _) => Method::from_bytes(method.to_uppercase().as_bytes())
-            .map_err(|error| Failure::of(&format!("method {method}"), &error))?,
+            .map_err(|error| Failure::of(&format!("invalid HTTP method `{method}`"), &error))?,
         (None, Some(_)) => Method::PUT,
         (None, None) => Method::GET,
     };
@@ -63,7 +67,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     }
     for header in &args.headers {
         let (name, value) = header.split_once(':').ok_or_else(|| {
-            Failure::new(format!("\"{header}\" is no header: write 'X-Name: value'"))
+            Failure::new(format!("invalid header \"{header}\": expected 'Name: value'"))
         })?;
         client = client.with_header(name.trim(), value.trim().to_owned());
     }
@@ -73,7 +77,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// The same request for a shell. The token stays in its variable.
+/// Returns an equivalent curl command line. The token is referenced by variable, never printed.
 fn curl(client: &Client, method: &Method, path: &str, args: &Args) -> String {
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
     let mut words = vec!["curl".to_owned(), "-X".to_owned(), method.to_string()];
@@ -100,17 +104,18 @@ fn curl(client: &Client, method: &Method, path: &str, args: &Args) -> String {
 fn piped() -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     let read = std::io::stdin().read_to_end(&mut bytes);
-    read.map_err(|error| Failure::of("read standard input", &error))?;
+    read.map_err(|error| Failure::of("failed to read stdin", &error))?;
     Ok(bytes)
 }
 
-/// Whether standard input is a pipe or a file, neither a terminal nor nothing.
+/// Whether stdin is a pipe or a regular file.
 fn is_piped() -> bool {
     let kind = fstat(std::io::stdin()).map(|found| found.st_mode & SFlag::S_IFMT.bits());
     kind.is_ok_and(|kind| [SFlag::S_IFIFO, SFlag::S_IFREG].iter().any(|one| one.bits() == kind))
 }
 
-/// What no address may hold (RFC 3986, section 2) in the form that it may, so that a filter can be typed as it is.
+/// Percent-encodes the characters that a URI cannot contain (RFC 3986, section 2), so that filters
+/// can be typed unescaped.
 fn written(path: &str) -> String {
     let mut written = String::new();
     for byte in path.bytes() {

@@ -1,4 +1,4 @@
-//! ◇ `operator autopilot …`: get-config, health, set-config.
+//! The `operator autopilot` commands: `get-config`, `health` and `set-config`.
 
 use bytes::Bytes;
 use http::Method;
@@ -13,36 +13,39 @@ use crate::cli::output_format::Form;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Show what counts as a server that is well
+    /// Show the autopilot configuration
     GetConfig {
         #[command(flatten)]
         form: Form,
     },
-    /// Show how the servers are
+    /// Show the health of each server
     Health {
         #[command(flatten)]
         form: Form,
     },
-    /// Say what counts as a server that is well
+    /// Change the autopilot configuration
     SetConfig(SetConfig),
 }
 
-/// Say what counts as a server that is well
+/// Change the autopilot configuration
+///
+/// Settings without a flag keep their values.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct SetConfig {
-    /// Kept for Nomad's clients; here lost servers are removed by hand
+    /// Stored for Nomad compatibility; dead servers must be removed with
+    /// `operator raft remove-peer`
     #[arg(long, value_name = "BOOL")]
     cleanup_dead_servers: Option<bool>,
-    /// How long a server may be silent
+    /// Maximum time since a healthy server's last contact with the leader, such as 200ms
     #[arg(long, value_name = "DURATION")]
     last_contact_threshold: Option<String>,
-    /// How many entries of the log it may lack
+    /// Maximum number of log entries by which a healthy server may trail the leader
     #[arg(long, value_name = "COUNT")]
     max_trailing_logs: Option<u64>,
-    /// Kept for Nomad's clients
+    /// Stored for Nomad compatibility; has no effect
     #[arg(long, value_name = "COUNT")]
     min_quorum: Option<u64>,
-    /// Kept for Nomad's clients; here a person gives servers their vote (`operator grow`)
+    /// Stored for Nomad compatibility; servers are only promoted by `operator grow`
     #[arg(long, value_name = "DURATION")]
     server_stabilization_time: Option<String>,
 }
@@ -117,7 +120,7 @@ fn bare(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Nomad: that a server is not well is an answer too, with a status of its own.
+/// Fetches the health report. As in Nomad, an unhealthy cluster returns it with status 429.
 async fn health(connection: &Connection) -> Result<Value, Failure> {
     let what = "Error querying Autopilot health";
     let client = connection.client();
@@ -138,7 +141,7 @@ async fn all(mut pieces: Pieces) -> Result<Vec<u8>, ClientError> {
     Ok(answer)
 }
 
-/// What is shown of a server.
+/// Columns of the server table.
 const COLUMNS: [&str; 12] = [
     "ID",
     "Name",

@@ -1,4 +1,4 @@
-//! ◇ `operator grow` and `operator shrink`: how many servers vote.
+//! The `operator grow` and `operator shrink` commands, which change the number of voters.
 
 use bytes::Bytes;
 use http::Method;
@@ -11,54 +11,59 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::format::text;
 use crate::cli::output;
 
-/// Let three servers vote instead of one
+/// Promote joined servers to voters
 ///
-/// One server keeps everything as long as it lives; of three any one may be lost. The others have joined before: a server of which the
-/// configuration has `server_join { retry_join = ["<this server>"] }` and no `bootstrap_expect`. They learn all that the first
-/// knows, and then get their vote at once: two never decide alone. If this command is ended, run it again: it goes on.
+/// A cluster with three voters survives the loss of any one server. The new servers must have
+/// joined first, with `server_join { retry_join = ["<address>"] }` and without `bootstrap_expect`.
+/// They replicate the state and are then promoted together, so the cluster never has exactly two
+/// voters. If the command is interrupted, run it again to resume.
+///
+/// Example:
 ///
 ///   stead operator grow -to 3
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Grow {
-    /// How many servers are to vote: an odd number; the leader is among them
+    /// Target number of voters, including the leader; must be odd
     #[arg(long, value_name = "COUNT", default_value_t = 3)]
     to: u64,
 }
 
-/// Let one server vote instead of three
+/// Demote voters to non-voters
 ///
-/// The one that leads goes on alone; the others keep all that it knows, and count for nothing.
+/// The leader remains a voter. Demoted servers keep replicating the state, but no longer count
+/// towards quorum.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Shrink {
-    /// How many servers are to vote: an odd number; the leader is among them
+    /// Target number of voters, including the leader; must be odd
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     to: u64,
 }
 
 pub(in crate::cli) async fn grow(args: Grow, connection: &Connection) -> Outcome {
-    run(args.to, "Error growing", connection).await
+    run(args.to, "Error growing the cluster", connection).await
 }
 
 pub(in crate::cli) async fn shrink(args: Shrink, connection: &Connection) -> Outcome {
-    let what = "Error shrinking";
+    let what = "Error shrinking the cluster";
     let found = connection.client().get_json("/v1/operator/raft/configuration", &[]).await;
     let found: Value = found.map_err(failed(what))?;
     let servers = found["Servers"].as_array().into_iter().flatten();
     let voters = servers.filter(|server| server["Voter"] == true).count();
     if u64::try_from(voters).is_ok_and(|voters| args.to > voters) {
         let text =
-            format!("{what}: no more than {voters} vote; `operator grow` gives others their vote");
+            format!("{what}: -to exceeds the current number of voters ({voters})\nhint: add voters with `stead operator grow`");
         return Err(Failure::new(text));
     }
     run(args.to, what, connection).await
 }
 
-const AGAIN: &str = "the leader went away; run it again, it goes on";
+const AGAIN: &str = "the connection to the leader was lost; run the command again to resume";
 
 async fn run(to: u64, what: &str, connection: &Connection) -> Outcome {
     let (client, count) = (connection.client(), to.to_string());
-    // Who answers this is reached in the right way: what fails later went away.
+    // Verify the address and TLS settings first, so that a later connection error means that the
+    // leader was lost.
     let _leader: Value = client.get_json("/v1/status/leader", &[]).await.map_err(failed(what))?;
     let query = [("count", count.as_str())];
     let path = "/v1/operator/raft/voters";
@@ -85,5 +90,5 @@ async fn run(to: u64, what: &str, connection: &Connection) -> Outcome {
             output::note(format!("waiting: {}", text(&told, "Waiting")));
         }
     }
-    Err(Failure::new(format!("{what}: the server went away; run it again, it goes on")))
+    Err(Failure::new(format!("{what}: the server closed the connection\nhint: run the command again to resume")))
 }

@@ -1,4 +1,4 @@
-//! ◇ `operator join-token`: what another box needs to join.
+//! The `operator join-token` command.
 
 use http::Method;
 use serde_json::Value;
@@ -8,16 +8,16 @@ use crate::cli::exit::Outcome;
 use crate::cli::format::text;
 use crate::cli::output;
 
-/// Make a token with which other boxes join this cluster
+/// Create a token that lets another host join the cluster
 ///
-/// It names the cluster's certificate authority, so the other box knows whom to believe, and gets it a certificate of its own: no
-/// files are copied. Whoever has it may join until it runs out.
+/// The token identifies the cluster's CA, so the new host can verify the servers and obtain its own
+/// certificate without copying any files. Anyone who has the token can join until it expires.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// For clients only; a server knows all secrets of the cluster
+    /// Allow joining only as a client; a server has access to all of the cluster's secrets
     #[arg(long)]
     client: bool,
-    /// How long it is good for
+    /// Time until the token expires
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     ttl: String,
 }
@@ -28,11 +28,12 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     let client = connection.client();
     let answer = client.send(Method::PUT, "/v1/operator/join-token", &query, None).await;
     let answer = answer.and_then(|answer| answer.json());
-    let made: Value = answer.map_err(failed("Error making a token"))?;
+    let made: Value = answer.map_err(failed("Error creating join token"))?;
     output::line(text(&made, "Token"));
     let (expires, address) = (text(&made, "Expires"), text(&made, "Address"));
     output::note(format!(
-        "until {expires}, on the other box: stead setup -{role} -join {address} -token <token>"
+        "The token expires at {expires}. On the new host, run: stead setup -{role} -join \
+         {address} -token <token>"
     ));
     Ok(0)
 }

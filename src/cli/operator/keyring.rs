@@ -1,4 +1,4 @@
-//! ◇ `operator root keyring …`: list, remove, rotate.
+//! The `operator root keyring` commands: `list`, `remove` and `rotate`.
 
 use http::Method;
 use serde_json::Value;
@@ -13,43 +13,45 @@ use crate::cli::output::{self, row, table};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Root {
-    /// Look after the keys that variables are sealed with
+    /// Manage the keys that encrypt variables and sign workload identities
     #[command(subcommand)]
     Keyring(Command),
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Show the keys
+    /// List the root keys
     List {
-        /// Show whole ids
+        /// Show full IDs
         #[arg(long)]
         verbose: bool,
     },
-    /// Remove a key that nothing is sealed with
+    /// Remove a root key that is no longer in use
     Remove {
-        /// The key: its id or the beginning of it
+        /// Key ID or ID prefix
         #[arg(value_name = "key-id")]
         id: String,
     },
-    /// Make a new key
+    /// Generate a new root key
     Rotate(RotateArgs),
 }
 
-/// Make a new key
+/// Generate a new root key
+///
+/// One of -now, -full or -prepublish is required.
 #[derive(Debug, clap::Args)]
-#[expect(clippy::struct_excessive_bools, reason = "flags of a command")]
+#[expect(clippy::struct_excessive_bools, reason = "one field per command-line switch")]
 pub(in crate::cli) struct RotateArgs {
-    /// Also seal with it what is sealed with others
+    /// Activate the key now and re-encrypt all variables with it
     #[arg(long, conflicts_with = "prepublish")]
     full: bool,
-    /// It takes over at once
+    /// Activate the key now
     #[arg(long, conflicts_with = "prepublish")]
     now: bool,
-    /// It takes over after this time
+    /// Publish the key now and activate it after this delay, such as 24h
     #[arg(long, value_name = "DURATION")]
     prepublish: Option<String>,
-    /// Show whole ids
+    /// Show full IDs
     #[arg(long)]
     verbose: bool,
 }
@@ -78,7 +80,7 @@ async fn keys(client: &Client) -> Result<Vec<Value>, Failure> {
     client.get_json(&format!("{PATH}/keys"), &[]).await.map_err(failed("error"))
 }
 
-/// The only key whose id begins so; what nobody knows is for the server to judge.
+/// Resolves a key ID prefix. An unknown prefix is returned unchanged, for the server to reject.
 fn resolve(keys: &[Value], prefix: String) -> Result<String, Failure> {
     let ids = keys.iter().map(|key| text(key, "KeyID"));
     let found: Vec<&str> = ids.filter(|id| id.starts_with(&prefix)).collect();
@@ -87,7 +89,7 @@ fn resolve(keys: &[Value], prefix: String) -> Result<String, Failure> {
         [one] => Ok((*one).to_owned()),
         several => {
             let text =
-                format!("`{prefix}` is the beginning of several keys: {}", several.join(", "));
+                format!("Prefix `{prefix}` matched multiple keys: {}", several.join(", "));
             Err(Failure::new(text))
         }
     }

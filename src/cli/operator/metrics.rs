@@ -1,4 +1,4 @@
-//! ◇ `operator metrics`: what an agent counts.
+//! The `operator metrics` command.
 
 use http::Method;
 use serde_json::Value;
@@ -8,13 +8,13 @@ use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 use crate::cli::output_format::Form;
 
-/// See what an agent counts
+/// Print an agent's metrics
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// Print JSON for people
+    /// Indent the JSON output
     #[arg(long)]
     pretty: bool,
-    /// `json`, or `prometheus` for the text that Prometheus reads
+    /// Output format: `json` or `prometheus`
     #[arg(long, default_value = "json")]
     format: String,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
         "json" => {}
         "prometheus" => query.push(("format", "prometheus")),
         other => {
-            let text = format!("no format `{other}`: it is json or prometheus");
+            let text = format!("invalid -format `{other}`: expected `json` or `prometheus`");
             return Err(Failure::new(text));
         }
     }

@@ -1,4 +1,4 @@
-//! ◇ `operator …`: api, autopilot, grow, join-token, metrics, raft, root keyring, scheduler, snapshot.
+//! The `operator` commands.
 
 mod api;
 mod autopilot;
@@ -15,29 +15,29 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Ask the agent's API as it is
+    /// Send a raw request to the HTTP API
     Api(api::Args),
-    /// See how the servers are
+    /// Show server health and manage its thresholds
     #[command(subcommand)]
     Autopilot(autopilot::Command),
-    /// Let three servers vote instead of one
+    /// Promote joined servers to voters
     Grow(grow::Grow),
-    /// Make a token with which other boxes join
+    /// Create a token that lets another host join the cluster
     JoinToken(join_token::Args),
-    /// See what an agent counts
+    /// Print an agent's metrics
     Metrics(metrics::Args),
-    /// Look after the replicated log
+    /// Inspect and repair the Raft cluster
     #[command(subcommand)]
     Raft(raft::Command),
-    /// Look after the root keys
+    /// Manage the root encryption keys
     #[command(subcommand)]
     Root(keyring::Root),
-    /// Decide how allocations are placed
+    /// Show or change the scheduler configuration
     #[command(subcommand)]
     Scheduler(scheduler::Command),
-    /// Let one server vote instead of three
+    /// Demote voters to non-voters
     Shrink(grow::Shrink),
-    /// Save the servers' state, and put it back
+    /// Save, restore and inspect snapshots of the cluster state
     #[command(subcommand)]
     Snapshot(snapshot::Command),
 }

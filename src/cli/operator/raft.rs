@@ -1,4 +1,5 @@
-//! ◇ `operator raft …`: info, list-peers, recover, remove-peer, transfer-leadership.
+//! The `operator raft` commands: `info`, `list-peers`, `recover`, `remove-peer` and
+//! `transfer-leadership`.
 
 use std::time::Duration;
 
@@ -12,38 +13,39 @@ use crate::cli::output::{self, pairs, row, table};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Show the log of the server that is asked
+    /// Show the state of the local server's Raft log
     Info,
-    /// Show the servers that hold the log
+    /// List the Raft peers
     ListPeers {
-        /// Also without a leader
+        /// Allow a response from a non-leader, such as when the cluster has no leader
         #[arg(long)]
         stale: bool,
     },
-    /// Go on without servers that are lost for good
+    /// Recover from a permanent loss of quorum
     ///
-    /// For when most of the servers are gone and will not come back: the server that is asked becomes a cluster of its own,
-    /// with all that it knows. What runs goes on. Without -yes it shows who would be left behind.
+    /// Use this only when a majority of the servers is lost for good. The local server becomes a
+    /// single-server cluster with its current state, and running tasks are not interrupted. Without
+    /// -yes, the command only lists the peers that would be removed.
     Recover {
-        /// Do it
+        /// Perform the recovery instead of previewing it
         #[arg(long)]
         yes: bool,
     },
-    /// Take a server out that has no vote
+    /// Remove a non-voting server from the cluster
     RemovePeer {
-        /// Its id, as list-peers shows it
+        /// ID of the server, as shown by list-peers
         #[arg(long, value_name = "ID")]
         peer_id: Option<String>,
-        /// Not possible: several may have had the same
+        /// Not supported, because an address may have been reused; use -peer-id
         #[arg(long, value_name = "ADDR", hide = true)]
         peer_address: Option<String>,
     },
-    /// Let another server lead
+    /// Transfer leadership to another voter
     TransferLeadership {
-        /// Its id, as list-peers shows it
+        /// ID of the new leader, as shown by list-peers
         #[arg(long, value_name = "ID", conflicts_with = "peer_address")]
         peer_id: Option<String>,
-        /// Its address, as list-peers shows it
+        /// Address of the new leader, as shown by list-peers
         #[arg(long, value_name = "ADDR")]
         peer_address: Option<String>,
     },
@@ -56,7 +58,7 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
             let info: Value = client
                 .get_json("/v1/operator/raft/info", &[])
                 .await
-                .map_err(failed("Error reading the log"))?;
+                .map_err(failed("Error reading Raft log info"))?;
             let (first, last) = (number(&info, "FirstIndex"), number(&info, "LastIndex"));
             output::line(pairs(&[
                 ("path", text(&info, "Path").to_owned()),
@@ -73,8 +75,9 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
         Command::Recover { yes } => recover(yes, connection).await,
         Command::RemovePeer { peer_id, peer_address } => {
             if peer_address.is_some() {
-                let text = "a server is taken out by its id: several may have had the same address";
-                let hint = "`stead operator raft list-peers` shows it; then -peer-id ID";
+                let text = "removing a peer by address is not supported, because several servers may \
+                 have used the same address";
+                let hint = "find the ID with `stead operator raft list-peers`, and pass -peer-id";
                 return Err(Failure::new(text).hint(hint));
             }
             let id = peer_id.ok_or_else(|| Failure::new("Missing peer id required"))?;
@@ -99,36 +102,36 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     }
 }
 
-/// How long the agent may take to come back.
+/// Maximum time to wait for the agent to restart and become leader after a recovery.
 const BACK: Duration = Duration::from_secs(20);
 
 async fn recover(is_meant: bool, connection: &Connection) -> Outcome {
-    // Who may not read it is told by the agent.
+    // If this read is denied, the recovery request reports the error.
     let asked: Value =
         connection.client().get_json("/v1/agent/self", &[]).await.unwrap_or_default();
     if asked["config"]["Server"]["Enabled"] == false {
         return Err(Failure::new(
-            "the agent that is asked is no server: run this on one that is left",
+            "the agent is not a server\nhint: run this command on a surviving server",
         ));
     }
     if !is_meant {
         list_peers(true, connection).await?;
         output::note(
-            "The server that is asked would go on alone, and the others be left behind for good: they can join again, but without their old data. That it \
-             does not reach them does not say that they are gone: where two of three reach each other they go on, and what they were told since \
-             would be lost. Look there first, or stop them.",
+            "Recovery makes this server a single-server cluster and permanently removes the other peers. They can rejoin only with an empty data directory.\nAn unreachable peer may still be running: if the other servers have quorum, every write they have accepted since would be lost. Check or stop them first.",
         );
-        return Err(Failure::new("nothing is done")
-            .hint("if that is meant: stead operator raft recover -yes"));
+        return Err(Failure::new("nothing was changed")
+            .hint("to proceed, run `stead operator raft recover -yes`"));
     }
     let client = connection.client();
     let asked = client.send(Method::PUT, "/v1/operator/raft/recover", &[], None).await;
     asked.map_err(failed("Error recovering the cluster"))?;
     output::note(
-        "The agent ends, and goes on alone when it starts again. systemd sees to that; where nobody does, start it ...",
+        "The agent is exiting and will recover on its next start. systemd restarts it \
+         automatically; otherwise, start it now. Waiting...",
     );
     let back = async {
-        // It still answers for a moment, and then does not. What is old says nothing.
+        // The old process responds briefly before it exits, so only a consistent read proves that
+        // there is a leader.
         let path = "/v1/operator/scheduler/configuration";
         while client.newest_json::<Value>(path).await.is_err() {
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -140,17 +143,18 @@ async fn recover(is_meant: bool, connection: &Connection) -> Outcome {
     let servers = servers.unwrap_or_default();
     match list(&servers, "Servers").iter().filter(|one| is_true(one, "Voter")).count() {
         2.. => {
-            let hint = "stead operator raft list-peers; to go on without them all the same, stop them first";
-            let text = "nothing is changed: others of this server's cluster are back";
+            let hint = "check `stead operator raft list-peers`; to recover anyway, stop the other \
+             servers first";
+            let text = "recovery aborted: other servers of this cluster are reachable again";
             Err(Failure::new(text).hint(hint))
         }
         _ if is_led => {
-            output::line("This server is a cluster of its own");
+            output::line("Recovery complete: this server is now a single-server cluster");
             Ok(0)
         }
         _ => {
-            let hint = "systemd starts it by itself; where nobody does, start it again";
-            Err(Failure::new("the agent is not back yet").hint(hint))
+            let hint = "if the agent is not managed by systemd, start it manually";
+            Err(Failure::new("timed out waiting for the agent to restart").hint(hint))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! ◇ `operator scheduler get-config|set-config`: how allocations are placed.
+//! The `operator scheduler get-config` and `set-config` commands.
 
 use serde_json::Value;
 
@@ -12,47 +12,49 @@ const PATH: &str = "/v1/operator/scheduler/configuration";
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Show the scheduler's settings
+    /// Show the scheduler configuration
     GetConfig(GetArgs),
-    /// Change the scheduler's settings
+    /// Change the scheduler configuration
     SetConfig(SetArgs),
 }
 
-/// Show the scheduler's settings
+/// Show the scheduler configuration
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct GetArgs {
     #[command(flatten)]
     form: Form,
 }
 
-/// Change the scheduler's settings; what is not named stays
+/// Change the scheduler configuration
+///
+/// Settings without a flag keep their values.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct SetArgs {
-    /// Change them only if their index is this
+    /// Update only if the configuration's modify index equals this value
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
-    /// binpack fills one node after the other, spread uses all
+    /// Placement algorithm: binpack fills nodes one at a time, and spread balances across nodes
     #[arg(long, value_name = "binpack|spread")]
     scheduler_algorithm: Option<String>,
-    /// Whether tasks may use more memory than is reserved, up to their `memory_max`
+    /// Allow tasks to exceed their reserved memory, up to `memory_max`
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     memory_oversubscription: Option<bool>,
-    /// Whether only operators may register jobs
+    /// Reject job submissions, except with a management token
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     reject_job_registration: Option<bool>,
-    /// Whether nothing is scheduled
+    /// Pause the eval broker, which stops all scheduling
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     pause_eval_broker: Option<bool>,
-    /// Whether batch jobs may take the place of less important ones
+    /// Allow batch jobs to preempt lower-priority allocations
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     preempt_batch_scheduler: Option<bool>,
-    /// Whether services may
+    /// Allow service jobs to preempt lower-priority allocations
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     preempt_service_scheduler: Option<bool>,
-    /// Whether system batch jobs may
+    /// Allow sysbatch jobs to preempt lower-priority allocations
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     preempt_sysbatch_scheduler: Option<bool>,
-    /// Whether system jobs may
+    /// Allow system jobs to preempt lower-priority allocations
     #[arg(long, value_name = "BOOL", require_equals = true, num_args = 0..=1, default_missing_value = "true")]
     preempt_system_scheduler: Option<bool>,
 }

@@ -1,4 +1,4 @@
-//! ◇ `server join` and `server force-leave`.
+//! The `server join` and `server force-leave` commands.
 
 use http::Method;
 use serde_json::Value;
@@ -7,20 +7,20 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
-/// Let this agent's server look for a cluster at these addresses
+/// Join the local server to an existing cluster
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Join {
-    /// Servers of the cluster: host, or host:port of their RPC
+    /// RPC addresses of servers in the cluster, as host or host:port
     #[arg(required = true, value_name = "addr")]
     addresses: Vec<String>,
 }
 
-/// Take a server out of the cluster that has no vote
+/// Remove a non-voting server from the cluster
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct ForceLeave {
-    /// Its name
+    /// Server name, as shown by `server members`
     node: String,
-    /// Kept for Nomad's scripts; here nothing of it stays
+    /// Accepted for Nomad compatibility; the server is always removed from the member list
     #[arg(long)]
     prune: bool,
 }
@@ -47,7 +47,7 @@ pub(in crate::cli) async fn force_leave(args: ForceLeave, connection: &Connectio
     let prune = if args.prune { "1" } else { "0" };
     let query = [("node", args.node.as_str()), ("prune", prune)];
     let client = connection.client();
-    // Who may not read them is told nothing more.
+    // If the member list cannot be read, skip the unknown-server warning.
     let members = client.get_json::<Value>("/v1/agent/members", &[]).await.unwrap_or_default();
     let names =
         members["Members"].as_array().map(|all| all.iter().filter_map(|one| one["Name"].as_str()));
@@ -59,7 +59,7 @@ pub(in crate::cli) async fn force_leave(args: ForceLeave, connection: &Connectio
     let left = client.send(Method::PUT, "/v1/agent/force-leave", &query, None).await;
     left.map_err(failed("Error force-leaving server"))?;
     if !is_known {
-        output::note(format!("no server here is named \"{}\": nothing was done", args.node));
+        output::note(format!("warning: no server is named \"{}\"; nothing was changed", args.node));
     }
     Ok(0)
 }

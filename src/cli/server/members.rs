@@ -1,4 +1,4 @@
-//! ◇ `server members`: show the servers.
+//! The `server members` command.
 
 use serde_json::Value;
 
@@ -8,10 +8,10 @@ use crate::cli::format::{list, number, text};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format::Form;
 
-/// Show the servers
+/// List the servers and their status
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// With protocol and tags
+    /// Also show each server's protocol version and tags
     #[arg(long, alias = "detailed")]
     verbose: bool,
     #[command(flatten)]

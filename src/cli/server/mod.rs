@@ -1,4 +1,4 @@
-//! ◇ `server …`: force-leave, join, members.
+//! The `server` commands.
 
 mod join;
 mod members;
@@ -8,11 +8,11 @@ use super::exit::Outcome;
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Take a server out of the cluster that has no vote
+    /// Remove a non-voting server from the cluster
     ForceLeave(join::ForceLeave),
-    /// Let this agent's server look for a cluster
+    /// Join the local server to an existing cluster
     Join(join::Join),
-    /// Show the servers
+    /// List the servers and their status
     Members(members::Args),
 }
 

@@ -1,4 +1,4 @@
-//! ◇ `var get`: show a variable.
+//! The `var get` command.
 
 use stead_api::variable::Variable;
 use stead_sys::error::Kind;
@@ -8,18 +8,18 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
-/// Show a variable
+/// Print a variable
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// Its path
+    /// Variable path
     path: String,
-    /// Only the value of this item, without a line's end
+    /// Item whose value to print, without a trailing newline
     #[arg(long, value_name = "KEY")]
     item: Option<String>,
-    /// How it is shown [default: table on a terminal, json elsewhere]
+    /// Output format [default: table on a terminal, otherwise json]
     #[arg(long, value_parser = ["go-template", "hcl", "json", "table"])]
     out: Option<String>,
-    /// What `-out go-template` makes of it, such as '{{.Items.user}}'
+    /// Go template for `-out go-template`, such as '{{.Items.user}}'
     #[arg(long)]
     template: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! ◇ `var init`: write an example of a file that describes a variable.
+//! The `var init` command.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
-/// Write an example of a file that describes a variable
+/// Write an example variable specification
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The file to write [default: spec.nv.hcl or spec.nv.json]
+    /// File to create [default: spec.nv.hcl or spec.nv.json]
     file: Option<PathBuf>,
-    /// What it is written in
+    /// Format of the specification
     #[arg(long, value_parser = ["hcl", "json"], default_value = "hcl")]
     out: String,
-    /// Say nothing when it is done
+    /// Do not print the success message
     #[arg(long)]
     quiet: bool,
 }

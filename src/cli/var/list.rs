@@ -1,4 +1,4 @@
-//! ◇ `var list`: show which variables there are.
+//! The `var list` command.
 
 use serde_json::Value;
 
@@ -8,25 +8,25 @@ use crate::cli::format::{self, number, text};
 use crate::cli::output::{self, row, table};
 use crate::cli::output_format;
 
-/// Show which variables there are
+/// List variables
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// What their paths begin with
+    /// Path prefix to filter by
     #[arg(default_value = "")]
     prefix: String,
-    /// How they are shown [default: table on a terminal, json elsewhere]
+    /// Output format [default: table on a terminal, otherwise json]
     #[arg(long, value_parser = ["go-template", "json", "table", "terse"])]
     out: Option<String>,
-    /// What `-out go-template` makes of the list, such as '{{range .}}{{.Path}} {{end}}'
+    /// Go template for `-out go-template`, such as '{{range .}}{{.Path}} {{end}}'
     #[arg(long)]
     template: Option<String>,
-    /// So many at once
+    /// Maximum number of results per page [default: no limit]
     #[arg(long)]
     per_page: Option<u32>,
-    /// Where the page begins, as the page before said
+    /// Pagination token printed by the previous page
     #[arg(long, value_name = "TOKEN")]
     page_token: Option<String>,
-    /// Only those that match an expression
+    /// Filter expression that results must match
     #[arg(long)]
     filter: Option<String>,
 }

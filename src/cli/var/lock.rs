@@ -1,4 +1,4 @@
-//! ◇ `var lock`: run a command while nobody else holds the lock of a variable.
+//! The `var lock` command, which runs a child process under a distributed lock.
 
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -18,34 +18,37 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 
-/// Run a command while holding the lock of a variable
+/// Run a command while holding a variable's lock
 ///
-/// Waits until nobody else holds it, and lets it go when the command has ended; ends with the command's exit code. If the
-/// lock is lost, because no server answers for too long, the command is stopped: another may hold it by then.
+/// Waits for the lock, renews it while the command runs, and releases it afterwards. Exits with the
+/// command's exit code. If the lock cannot be renewed in time, the command is terminated, because
+/// another process may have acquired the lock.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The variable's path, or a file that describes it: @file; the variable is made if it is not there
+    /// Variable path, or @FILE with a variable specification; the variable is created if it does
+    /// not exist
     path: String,
-    /// How long the lock stays taken when it is not renewed, such as 30s [default: 15s]
+    /// Time after which the lock expires unless renewed, such as 30s [default: 15s]
     #[arg(long, value_name = "DURATION", default_value = "")]
     ttl: String,
-    /// How long nobody may take it after it was lost [default: 15s]
+    /// Time after the lock expires during which it cannot be acquired [default: 15s]
     #[arg(long, value_name = "DURATION", default_value = "")]
     delay: String,
-    /// Fail at once when another holds it
+    /// Fail immediately if the lock is held, instead of waiting
     #[arg(long)]
     early_return: bool,
-    /// Run the command in the shell that SHELL names, or /bin/sh [default: true]
+    /// Run the command with $SHELL, or /bin/sh if that is unset [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     shell: Option<bool>,
-    /// The command and its arguments. The file that describes the variable may stand before them
+    /// Command to run, and its arguments; may be preceded by @FILE with a variable specification
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
-/// How long to wait for news of a lock: that it ran out is none.
+/// Wait time of the blocking query on a held lock. It is short because lock expiry does not wake
+/// the query.
 const NEWS: &str = "2s";
-/// How long a command that has lost its lock has to end.
+/// Time that the command has to exit after SIGTERM when the lock is lost.
 const GRACE: Duration = Duration::from_secs(10);
 
 pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outcome {
@@ -66,10 +69,10 @@ pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outc
     let mut seen = "0".to_owned();
     while !holder.change("lock-acquire").await.map_err(failed("Error acquiring lock"))? {
         if args.early_return {
-            let text = format!("The lock of variable \"{}\" is held by another", args.path);
+            let text = format!("The lock on variable \"{}\" is held by another process", args.path);
             return Err(Failure::new(text));
         }
-        // At first this only tells the index to wait from.
+        // The first query returns immediately, with the index to block on.
         let news = [("index", seen.as_str()), ("wait", NEWS)];
         let news = holder.client.get(&holder.route, &news).await;
         seen = news.map_err(failed("Error waiting for the lock"))?.index.to_string();
@@ -79,27 +82,27 @@ pub(in crate::cli) async fn run(mut args: Args, connection: &Connection) -> Outc
         Err(failure) => Err(failure),
     };
     if let Err(error) = holder.change("lock-release").await {
-        // It runs out by itself.
-        crate::cli::output::note(format!("The lock was not released: {error}"));
+        // The lock expires after its TTL.
+        crate::cli::output::note(format!("warning: failed to release the lock: {error}"));
     }
     ended
 }
 
-/// Who holds the lock, or wants to.
+/// State for acquiring, renewing and releasing one lock.
 struct Holder {
     client: Client,
     route: String,
     lock: Lock,
-    /// What the variable is to hold; none leaves it as it is.
+    /// Items to write when acquiring the lock. `None` leaves the variable's items unchanged.
     items: Option<Items>,
 }
 
 impl Holder {
-    /// Takes, renews or releases the lock; false when another holds it.
+    /// Sends a lock operation. Returns false if another process holds the lock.
     async fn change(&mut self, operation: &str) -> Result<bool, ClientError> {
         let items = self.items.clone().filter(|_| operation == "lock-acquire");
         let wanted = Variable { lock: Some(self.lock.clone()), items, ..Variable::default() };
-        // Texts and numbers always have a text.
+        // Serializing a `Variable` cannot fail.
         let body = Bytes::from(serde_json::to_vec(&wanted).unwrap_or_default());
         let query = [(operation, "")];
         match self.client.send(Method::PUT, &self.route, &query, Some(body)).await {
@@ -120,16 +123,17 @@ fn start(args: &Args) -> Result<Child, Failure> {
         Some(false) => args.command.clone(),
         Some(true) | None => vec![shell, "-c".to_owned(), args.command.join(" ")],
     };
-    let (program, rest) = words.split_first().ok_or_else(|| Failure::new("no command"))?;
+    let (program, rest) = words.split_first().ok_or_else(|| Failure::new("missing command to run"))?;
     let mut command = stead_sys::command::command(program);
     command.args(rest).envs(std::env::vars_os()).stdin(Stdio::inherit());
     let started = tokio::process::Command::from(command).kill_on_drop(true).spawn();
-    started.map_err(|error| Failure::of(&format!("run {program}"), &error))
+    started.map_err(|error| Failure::of(&format!("failed to run {program}"), &error))
 }
 
-/// Renews the lock until the command has ended. Three times fit into its life, so two may fail.
+/// Renews the lock until the command exits. `every` is a third of the TTL, so two consecutive
+/// renewals may fail.
 async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome {
-    let listen = |kind| signal(kind).map_err(|error| Failure::of("listen for signals", &error));
+    let listen = |kind| signal(kind).map_err(|error| Failure::of("failed to install a signal handler", &error));
     let (mut terminate, mut interrupt) =
         (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
     let mut renewal = tokio::time::interval(every);
@@ -138,12 +142,12 @@ async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome
         tokio::select! {
             biased;
             ended = child.wait() => {
-                return ended.map(code).map_err(|error| Failure::of("wait for the command", &error));
+                return ended.map(code).map_err(|error| Failure::of("failed to wait for the command", &error));
             }
             _ = terminate.recv() => tell(&child, Signal::SIGTERM),
-            // A terminal tells the command as well.
+            // The terminal sends SIGINT to the child as well.
             _ = interrupt.recv() => {}
-            // What is dropped here comes again with the next turn.
+            // A renewal that times out is retried on the next tick.
             _ = renewal.tick() => {
                 match tokio::time::timeout(every, holder.change("lock-renew")).await {
                     Ok(Ok(true)) => failures = 0,
@@ -153,7 +157,7 @@ async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome
                 if failures > 2 {
                     tell(&child, Signal::SIGTERM);
                     drop(tokio::time::timeout(GRACE, child.wait()).await);
-                    return Err(Failure::new("The lock was lost, and the command stopped"));
+                    return Err(Failure::new("The lock was lost, so the command was terminated"));
                 }
             }
         }
@@ -162,7 +166,7 @@ async fn hold(holder: &mut Holder, mut child: Child, every: Duration) -> Outcome
 
 fn tell(child: &Child, signal: Signal) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
-        // It may have ended in this moment.
+        // The child may have just exited.
         kill(Pid::from_raw(pid), signal).unwrap_or_default();
     }
 }

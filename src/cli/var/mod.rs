@@ -1,4 +1,4 @@
-//! ◇ `var …`: get, init, list, lock, purge, put.
+//! The `var` commands, and the check-and-set error handling that they share.
 
 mod get;
 mod init;
@@ -18,17 +18,17 @@ use crate::cli::client::{ClientError, escape};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
-    /// Show a variable
+    /// Print a variable
     Get(get::Args),
-    /// Write an example of a file that describes a variable
+    /// Write an example variable specification
     Init(init::Args),
-    /// Show which variables there are
+    /// List variables
     List(list::Args),
-    /// Run a command while holding the lock of a variable
+    /// Run a command while holding a variable's lock
     Lock(lock::Args),
-    /// Remove a variable
+    /// Delete a variable
     Purge(purge::Args),
-    /// Make a variable, or change it
+    /// Create or update a variable
     Put(put::Args),
 }
 
@@ -43,12 +43,12 @@ pub(super) async fn run(command: Command, connection: &Connection) -> Outcome {
     }
 }
 
-/// Where the API has a variable.
+/// Returns the API path of a variable.
 fn route(path: &str) -> String {
     format!("/v1/var/{}", escape(path.trim_matches('/')))
 }
 
-/// Says what was attempted when a write failed, and what is there if that is why.
+/// Like `failed`, but explains a check-and-set or lock conflict.
 fn refused(what: &str, check_index: u64) -> impl Fn(ClientError) -> Failure + '_ {
     move |error| match &error {
         ClientError::Status { status: 409, body, .. } => {
@@ -65,7 +65,7 @@ fn conflict(there: &Variable, check_index: u64) -> String {
     let index = there.modify_index;
     if index == check_index {
         return format!(
-            "Variable \"{}\" is locked: only who holds its lock may write it",
+            "Variable \"{}\" is locked and can only be written by the lock holder",
             there.path
         );
     }
@@ -81,7 +81,7 @@ fn conflict(there: &Variable, check_index: u64) -> String {
     format!("\nCheck-and-Set conflict\n\n{}\n", wrapped(&text, 78))
 }
 
-/// Lines of at most `width` characters, set in by four.
+/// Wraps `text` at `width` characters and indents it by four spaces.
 fn wrapped(text: &str, width: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {

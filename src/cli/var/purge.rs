@@ -1,4 +1,4 @@
-//! ◇ `var purge`: remove a variable.
+//! The `var purge` command.
 
 use http::Method;
 
@@ -7,12 +7,12 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::Outcome;
 use crate::cli::output;
 
-/// Remove a variable
+/// Delete a variable
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// Its path
+    /// Variable path
     path: String,
-    /// Only if it was last changed at this index
+    /// Delete only if the variable's modify index equals this value
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! ◇ `var put`: make a variable, or change it.
+//! The `var put` command.
 
 use std::io::Read as _;
 
@@ -12,34 +12,35 @@ use crate::cli::connection::Connection;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::{output, spec};
 
-/// Make a variable, or change it
+/// Create or update a variable
 ///
-/// What is typed can be seen by others on this machine while the command runs, and stays in the history of the shell:
-/// secrets are better read from a file (key=@file) or from standard input (key=-).
+/// Arguments are visible to other users of the host and are saved in the shell history. Pass
+/// secrets from a file (key=@FILE) or from stdin (key=-).
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// Its path, or a file that describes it: @file, or - for standard input
+    /// Variable path, or a variable specification: @FILE, or `-` for stdin
     path: String,
-    /// What it holds: key=value, key=@file, or key=- for standard input; an empty value removes an item of the file. The
-    /// file that describes it may stand before them
+    /// Items as key=value, key=@FILE, or key=- for stdin; may be preceded by a specification, from
+    /// which an empty value removes the item
     #[arg(value_name = "key=value")]
     items: Vec<String>,
-    /// Only if it was last changed at this index [default: that in the file, or 0: only if it is new]
+    /// Write only if the variable's modify index equals this value [default: the index in the
+    /// specification, or 0, which only creates]
     #[arg(long, value_name = "INDEX")]
     check_index: Option<u64>,
-    /// Whatever is there
+    /// Overwrite the variable without checking its modify index
     #[arg(long)]
     force: bool,
-    /// What the file is, if its name does not end with it [default: json]
+    /// Format of the specification, if its file extension is not .hcl or .json [default: json]
     #[arg(long = "in", value_parser = ["hcl", "json"])]
     form: Option<String>,
-    /// How the variable is shown [default: none on a terminal, json elsewhere]
+    /// Output format [default: none on a terminal, otherwise json]
     #[arg(long, value_parser = ["go-template", "hcl", "json", "none", "table"])]
     out: Option<String>,
-    /// What `-out go-template` makes of it, such as `{{.ModifyIndex}}`
+    /// Go template for `-out go-template`, such as `{{.ModifyIndex}}`
     #[arg(long)]
     template: Option<String>,
-    /// Also tell the index when the variable is shown
+    /// Also print the new modify index to stderr when the variable is printed
     #[arg(long)]
     verbose: bool,
 }
@@ -75,7 +76,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     Ok(0)
 }
 
-/// The variable that was asked for: what its file says, and over that what was typed.
+/// Builds the variable to write: the specification file, overridden by the command line.
 fn wanted(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
     let is_file = |word: &str| word == "-" || word.starts_with('@');
     let words: Vec<&str> =
@@ -97,7 +98,8 @@ fn wanted(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
     };
     let namespace = connection.namespace().unwrap_or_else(|| variable.namespace.clone());
     if namespace != variable.namespace || !(path.is_empty() || path == variable.path) {
-        // A copy of another: its index says nothing here.
+        // The specification is being copied to another path or namespace, so its index does not
+        // apply.
         variable.modify_index = 0;
     }
     variable.namespace = namespace;
@@ -110,10 +112,10 @@ fn wanted(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
     let held = &mut variable.items.get_or_insert_default().0;
     for item in items {
         let Some((name, value)) = item.split_once('=') else {
-            return Err(Failure::new(format!("`{item}` is not of the form key=value")));
+            return Err(Failure::new(format!("invalid item `{item}`: expected key=value")));
         };
         if name.is_empty() {
-            return Err(Failure::new(format!("`{item}` names no key: write key=value")));
+            return Err(Failure::new(format!("invalid item `{item}`: the key is empty")));
         }
         match value_of(value)? {
             value if value.is_empty() => drop(held.remove(name)),
@@ -123,7 +125,7 @@ fn wanted(args: &Args, connection: &Connection) -> Result<Variable, Failure> {
     Ok(variable)
 }
 
-/// What a file says, `-` or `@file`.
+/// Reads a variable specification from `@file`, or from stdin for `-`.
 pub(super) fn described(word: &str, form: Option<&str>) -> Result<Variable, Failure> {
     let path = word.strip_prefix('@').unwrap_or(word);
     let end = std::path::Path::new(path).extension().and_then(|end| end.to_str());
@@ -132,18 +134,18 @@ pub(super) fn described(word: &str, form: Option<&str>) -> Result<Variable, Fail
     decode::from_value(said).map_err(|error| Failure::of(&format!("Error parsing {path}"), &error))
 }
 
-/// A value as it was typed, or what it names.
+/// Resolves an item's value: a literal, `@file`, or `-` for stdin.
 fn value_of(word: &str) -> Result<String, Failure> {
     let mut text = String::new();
     if word == "-" {
         std::io::stdin()
             .read_to_string(&mut text)
-            .map_err(|error| Failure::of("read standard input", &error))?;
+            .map_err(|error| Failure::of("failed to read stdin", &error))?;
     } else if let Some(path) = word.strip_prefix('@') {
         text = std::fs::read_to_string(path)
-            .map_err(|error| Failure::of(&format!("read {path}"), &error))?;
+            .map_err(|error| Failure::of(&format!("failed to read {path}"), &error))?;
     } else {
-        // A backslash keeps what follows from being the name of a file.
+        // `\@` escapes a literal value that starts with `@`.
         word.strip_prefix('\\')
             .filter(|rest| rest.starts_with('@'))
             .unwrap_or(word)

@@ -1,4 +1,5 @@
-//! ◆ A variable as people see it: as a table, as JSON, or as a file that `var put` reads.
+//! Formats a variable as a table, JSON, a Go template, or HCL that `var put` can read back.
+//! Pure: no I/O, clock or randomness.
 
 use serde_json::json;
 use stead_api::variable::Variable;
@@ -8,7 +9,7 @@ use crate::cli::format::time;
 use crate::cli::output::pairs;
 use crate::cli::output_format;
 
-/// As `form` says; a table unless it names another.
+/// Formats the variable in the named output format. An unknown name gives a table.
 pub(super) fn text(
     variable: &Variable,
     form: &str,
@@ -16,7 +17,7 @@ pub(super) fn text(
 ) -> Result<String, Failure> {
     Ok(match form {
         "go-template" => output_format::templated(template, &json!(variable))?,
-        // Texts and numbers under texts always have a text.
+        // Serializing a `Variable` cannot fail.
         "json" => serde_json::to_string_pretty(variable).unwrap_or_default(),
         "hcl" => hcl(variable),
         _ => table(variable),
@@ -65,7 +66,7 @@ fn name_in_hcl(name: &str) -> String {
     if starts_well && name.chars().all(is_word) { name.to_owned() } else { quoted(name) }
 }
 
-/// JSON's escapes are HCL's, but that HCL also looks for templates.
+/// Quotes an HCL string: JSON escaping, plus escaping of the template markers `${` and `%{`.
 fn quoted(text: &str) -> String {
     serde_json::json!(text).to_string().replace("${", "$${").replace("%{", "%%{")
 }

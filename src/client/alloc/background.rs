@@ -1,4 +1,5 @@
-//! ◇ What an allocation's runner has done beside it; each piece says how it went.
+//! Slow operations that the allocation runner polls alongside its mailbox. Each returns a
+//! [`Completion`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,52 +14,54 @@ use crate::journal::AllocRow;
 use crate::status::StatusBoard;
 use crate::task::prepare::Attached;
 
-/// How long tasks that are to end wait for the servers to take their services out of the catalogue.
+/// Maximum time to wait for the servers to deregister the services before tasks are stopped.
 const LEAVE: Duration = Duration::from_secs(2);
 
-/// How long they wait for the tasks of this node that are sent to them to be told of it.
+/// Maximum time to wait for templates on this node to stop referencing the allocation.
 const FORGET: Duration = Duration::from_secs(5);
 
-/// How long they let the tasks of other nodes have for that. Those need some 50 ms; whose readers are slower has a `shutdown_delay`.
+/// Time allowed for templates on other nodes to do the same. They need about 50 ms. Services with
+/// slower consumers should set `shutdown_delay`.
 const ELSEWHERE: Duration = Duration::from_millis(500);
 
-/// How soon it is tried again to take over what tasks that run share.
+/// Delay before retrying the setup of a recovered allocation whose tasks are running.
 const ATTACH_AGAIN: Duration = Duration::from_secs(5);
 
-/// How it went.
+/// Result of a background operation.
 pub(super) enum Done {
-    /// What the tasks share is there, or cannot be made.
+    /// Setup of the directory and network finished or failed.
     Attached(Result<Box<(Attached, AllocRow)>, String>),
-    /// It is undone; the failures.
+    /// Teardown finished, with these errors.
     Detached(Vec<String>),
-    /// Nothing is left; the failures.
+    /// Removal finished, with these errors.
     Removed(Vec<String>),
-    /// The catalogue has nothing of it, or could not be reached in time.
+    /// The services are deregistered, or the wait timed out.
     Left,
 }
 
-/// What an allocation is made from.
+/// Inputs of setup, teardown and removal.
 pub(super) type Parts = (Arc<Site>, AllocRow, AllocDir);
 
 pub(super) async fn attached((site, row, dir): Parts, is_journaled: bool) -> Done {
     Done::Attached(setup::attach(site, row, dir, is_journaled).await.map(Box::new))
 }
 
-/// The same for tasks of an earlier agent, after a while.
+/// Retries the setup of a recovered allocation after a delay.
 pub(super) async fn attached_later(parts: Parts) -> Done {
     tokio::time::sleep(ATTACH_AGAIN).await;
     attached(parts, true).await
 }
 
-/// Completes when the servers know that nothing of the allocation is to be found any more, and the tasks of this node whose
-/// files named it have been told so; those of other nodes have had the time for it.
+/// Waits until traffic has moved away from the allocation: the servers have deregistered its
+/// services, local templates no longer reference it, and other nodes have had time to update
+/// theirs.
 pub(super) async fn left(
     board: Option<Arc<StatusBoard>>,
     site: Arc<Site>,
     alloc: Arc<Allocation>,
 ) -> Done {
     if let Some(board) = board {
-        // What is killed nevertheless is told of as soon as a server is reached.
+        // After a timeout, the deregistration is still sent once a server is reachable.
         drop(tokio::time::timeout(LEAVE, board.delivered()).await);
     }
     let serves = |group: &TaskGroup| {
@@ -68,7 +71,7 @@ pub(super) async fn left(
         tokio::time::sleep(ELSEWHERE).await;
     }
     if tokio::time::timeout(FORGET, site.mentions.forgotten(&alloc.id)).await.is_err() {
-        tracing::warn!(alloc = %alloc.id, "ends although files of other tasks still name it");
+        tracing::warn!(alloc = %alloc.id, "stopping allocation while other tasks' templates still reference it");
     }
     Done::Left
 }

@@ -1,4 +1,5 @@
-//! ◆ From what a job says of a check to what is asked of whom.
+//! Resolves a job's `check` block into a concrete probe or script.
+//! Pure: no I/O, clock or randomness.
 
 use std::time::Duration;
 
@@ -12,42 +13,42 @@ use crate::checks::state::{Patience, Terms};
 use crate::checks::tls::Tls;
 use crate::task::interpolate::Names;
 
-/// A check of a service.
+/// A service check with its address resolved and its fields interpolated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
     /// Unique in the cluster.
     pub id: String,
-    /// Its name.
+    /// Name of the check.
     pub name: String,
-    /// The task that is started again when it fails for too long; empty for all.
+    /// Task that `check_restart` restarts. Empty restarts all tasks.
     pub task: String,
-    /// Whether deployments do not look at it.
+    /// Whether this is a readiness check, which deployments ignore.
     pub is_readiness: bool,
-    /// When it is asked, and what follows.
+    /// Interval and thresholds.
     pub terms: Terms,
-    /// How long an answer may take.
+    /// Timeout of one probe.
     pub timeout: Duration,
-    /// What is asked.
+    /// The probe or script to run.
     pub question: Question,
 }
 
-/// What is asked.
+/// Kind of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Question {
-    /// Something over the network.
+    /// A network probe.
     Probe(Probe),
-    /// A command in a task: all is well when it ends with 0.
+    /// A command executed in a task. Exit code 0 passes.
     Script {
-        /// The task.
+        /// Name of the task.
         task: String,
         /// Program and arguments.
         command: Vec<String>,
     },
-    /// It cannot be asked, and why: nothing will ever be well.
+    /// The check cannot run and always fails with this message.
     Impossible(String),
 }
 
-/// The check as its allocation's node carries it out. `owner` is the task that offers the service, empty for the group.
+/// Resolves a check. `owner` is the task that defines the service, or empty for a group service.
 pub(super) fn plan(
     ground: Ground<'_>,
     names: &Names<'_>,
@@ -63,7 +64,8 @@ pub(super) fn plan(
         hash.update(part);
         hash.update([0_u8]);
     }
-    // Several may have the same name, which is the one that they get when they have none. Texts and numbers always have a text.
+    // Unnamed checks share a default name, so hash the whole definition. Serializing strings and
+    // numbers cannot fail.
     hash.update(serde_json::to_vec(check).unwrap_or_default());
     let restart = check.check_restart.as_ref();
     Planned {
@@ -97,7 +99,7 @@ fn question(
 ) -> Result<Question, String> {
     if check.kind == "script" {
         if task.is_empty() {
-            return Err("a script runs in a task, and none is named".to_owned());
+            return Err("script check has no task to run in; hint: set `task` in the check".to_owned());
         }
         let words = std::iter::once(&check.command).chain(&check.args);
         let command = words.map(|word| names.fill(word)).collect();
@@ -135,7 +137,7 @@ fn question(
     Ok(Question::Probe(probe))
 }
 
-/// Where it is asked: at the service's port on the host, unless the check says otherwise.
+/// Returns the address to probe. The default is the service's port on the host.
 fn address(
     ground: Ground<'_>,
     names: &Names<'_>,
@@ -145,7 +147,7 @@ fn address(
     let label = if check.port_label.is_empty() { &service.port_label } else { &check.port_label };
     let custom = names.fill(&service.address);
     let mode = match check.address_mode.as_str() {
-        // Nomad: an address of the user's own holds for checks too.
+        // As in Nomad, a custom service address also applies to the service's checks.
         "" if !custom.is_empty() => "auto",
         "" => "host",
         mode => mode,
@@ -153,7 +155,7 @@ fn address(
     let custom = if mode == "auto" { custom.as_str() } else { "" };
     let (host, port) = reach(ground, mode, custom, &names.fill(label))?;
     match (host.as_str(), port) {
-        (_, 0) => Err("there is no port to ask at".to_owned()),
+        (_, 0) => Err("check has no port".to_owned()),
         ("", _) => Ok(format!("127.0.0.1:{port}")),
         (host, _) if host.contains(':') => Ok(format!("[{host}]:{port}")),
         (host, _) => Ok(format!("{host}:{port}")),

@@ -1,18 +1,18 @@
-//! ◇ An allocation's directories: what is where, with which mode, and how nothing of it stays.
+//! Creates and removes the directories of an allocation.
 //!
 //! ```text
 //!  <alloc_dir>/                 0711
-//!  └─ <alloc id>/               0755   root's alone: nothing in it can be replaced by a task
+//!  └─ <alloc id>/               0755   writable only by root, so tasks cannot replace its entries
 //!     ├─ alloc/                 0777   shared: data, logs, tmp, each 0777
-//!     └─ <task>/                0777   local 0777, tmp 1777, private 0700 (empty: Nomad has it),
-//!                                      secrets 0777, a small tmpfs when the agent is root
+//!     └─ <task>/                0777   local 0777, tmp 1777, private 0700 (empty, as in Nomad),
+//!                                      secrets 0777, a small tmpfs if the agent is root
 //!
-//!  <state_dir>/private/         0700   what the agent keeps of the tasks' secrets
-//!  └─ <alloc id>/<task>/        0700   a small tmpfs when the agent is root
+//!  <state_dir>/private/         0700   the agent's copies of task secrets
+//!  └─ <alloc id>/<task>/        0700   a small tmpfs if the agent is root
 //! ```
 //!
-//! Tasks can write into these directories, and they are made again after a restart of the machine: nothing here
-//! follows a link.
+//! Tasks can write to these directories, and they are set up again after a reboot. Therefore no
+//! operation here follows a symlink.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -34,27 +34,27 @@ pub struct AllocDir {
     root: PathBuf,
 }
 
-/// Why directories could not be made or removed.
+/// Failure to create or remove an allocation directory.
 #[derive(Debug, thiserror::Error)]
-#[error("alloc dir `{}`: {doing}", path.display())]
+#[error("alloc dir `{}`: failed to {doing}", path.display())]
 pub struct DirError {
-    /// Where.
+    /// Affected path.
     pub path: PathBuf,
-    /// Which step.
+    /// Operation that failed.
     pub doing: &'static str,
-    /// Why.
+    /// Underlying error.
     #[source]
     pub source: io::Error,
 }
 
 const SHARED: &[(&str, u32)] = &[("data", 0o777), ("logs", 0o777), ("tmp", 0o777)];
 const OWN: &[(&str, u32)] = &[("local", 0o777), ("tmp", 0o1777), ("private", 0o700)];
-/// MiB that we may need: an environment is at most two.
+/// Size of the private tmpfs. A task's environment takes at most 2 MiB.
 const PRIVATE_MIB: i64 = 8;
-/// What a job is dispatched with, while it is written.
+/// Temporary name of the dispatch payload while it is written.
 const UNFINISHED: &str = ".dispatched.tmp";
 
-/// A task's name is that of a directory of its own, whatever servers let in.
+/// Rejects task names that are not a single path component, regardless of server-side validation.
 fn check_names(group: &TaskGroup) -> io::Result<()> {
     let is_own = |task: &Task| {
         let mut parts = Path::new(&task.name).components();
@@ -67,71 +67,73 @@ fn check_names(group: &TaskGroup) -> io::Result<()> {
 }
 
 impl AllocDir {
-    /// The directory of `alloc` below the node's `alloc_dir`. Touches nothing.
+    /// Returns the directory of `alloc` under `alloc_dir`. Does no I/O.
     pub fn new(alloc_dir: &Path, alloc: &AllocId) -> Self {
         Self { root: alloc_dir.join(alloc.as_str()) }
     }
 
-    /// The whole.
+    /// Returns the top-level directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// What the tasks share.
+    /// Returns the directory that the tasks share.
     pub fn shared(&self) -> PathBuf {
         self.root.join("alloc")
     }
 
-    /// Where output is kept.
+    /// Returns the log directory.
     pub fn logs(&self) -> PathBuf {
         self.root.join("alloc/logs")
     }
 
-    /// A task's own.
+    /// Returns the directory of a task.
     pub fn task(&self, task: &str) -> PathBuf {
         self.root.join(task)
     }
 
-    /// Makes everything for `group`. What is there already stays, with its mode set right.
+    /// Creates all directories for `group`. Existing directories are kept, and their modes
+    /// corrected.
     pub fn build(&self, group: &TaskGroup) -> Result<(), DirError> {
         let parent = self.root.parent().unwrap_or_else(|| Path::new("/"));
         let failed = |doing| {
             let path = self.root.clone();
             move |source| DirError { path, doing, source }
         };
-        check_names(group).map_err(failed("name a task's directory"))?;
+        check_names(group).map_err(failed("use a task name as a directory name"))?;
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o711)
             .create(parent)
-            .map_err(failed("make its parent"))?;
-        let parent: OwnedFd = File::open(parent).map_err(failed("open its parent"))?.into();
+            .map_err(failed("create the parent directory"))?;
+        let parent: OwnedFd = File::open(parent).map_err(failed("open the parent directory"))?.into();
         let name = self.root.file_name().unwrap_or_default();
-        // Containers get what is in it through descriptors; others of this machine have no business there.
+        // Containers get their mounts through file descriptors, so other users of the host need no
+        // access.
         let is_plain =
             |task: &Task| !matches!(task.driver.as_str(), "docker" | "container" | "exec");
         let mode = if group.tasks.iter().any(is_plain) { 0o755 } else { 0o700 };
         let root = ensure(&parent, Path::new(name), mode).map_err(failed("make"))?;
-        let shared = ensure(&root, Path::new("alloc"), 0o777).map_err(failed("make alloc"))?;
+        let shared = ensure(&root, Path::new("alloc"), 0o777).map_err(failed("create alloc/"))?;
         for (name, mode) in SHARED {
-            ensure(&shared, Path::new(name), *mode).map_err(failed("make alloc/*"))?;
+            ensure(&shared, Path::new(name), *mode).map_err(failed("create a subdirectory of alloc/"))?;
         }
         for task in &group.tasks {
-            build_task(&root, task).map_err(failed("make a task's directory"))?;
+            build_task(&root, task).map_err(failed("create a task directory"))?;
         }
         Ok(())
     }
 
-    /// Writes `data` to `file` below a task's `local/`, unless it is there already.
+    /// Writes `data` to `file` under a task's `local/`, unless the file exists.
     pub fn put_local(&self, task: &str, file: &Path, data: &[u8]) -> Result<(), DirError> {
         put(&self.root, &Path::new(task).join("local").join(file), data).map_err(|source| {
             let path = self.task(task).join("local").join(file);
-            DirError { path, doing: "write what its job was dispatched with", source }
+            DirError { path, doing: "write the dispatch payload", source }
         })
     }
 
-    /// Makes what only the agent may see, for the tasks of `group`: a directory in memory for each.
-    /// To be called after [`Self::build`], which looks at the tasks' names.
+    /// Creates an agent-only tmpfs directory for each task. Call it after [`Self::build`], which
+    /// validates the task names.
     pub fn build_private(&self, group: &TaskGroup) -> Result<(), DirError> {
         for task in &group.tasks {
             let path = self.task(&task.name);
@@ -140,21 +142,21 @@ impl AllocDir {
                 .mode(0o700)
                 .create(&path)
                 .and_then(|()| keep_in_memory(&File::open(&path)?.into(), PRIVATE_MIB, 0o700));
-            made.map_err(|source| DirError { path, doing: "make it private", source })?;
+            made.map_err(|source| DirError { path, doing: "create the private directory", source })?;
         }
         Ok(())
     }
 
-    /// Takes the secrets of these tasks away: they are of no use to anybody once the tasks are over. Goes on after a failure and
-    /// gives all of them. May be repeated.
+    /// Unmounts the secrets directories once the tasks have stopped. Continues after a failure and
+    /// returns all errors. Idempotent.
     pub fn take_secrets(&self, group: &TaskGroup) -> Vec<DirError> {
         let secrets = group.tasks.iter().map(|task| self.task(&task.name).join("secrets"));
         secrets.filter_map(|secrets| unmount(&secrets).err()).collect()
     }
 
-    /// Removes everything. Refuses while something is still mounted in it. May be repeated.
+    /// Unmounts and removes everything. Fails if a mount remains. Idempotent.
     pub fn remove(&self) -> Result<(), DirError> {
-        let failed = |source| DirError { path: self.root.clone(), doing: "list mounts of", source };
+        let failed = |source| DirError { path: self.root.clone(), doing: "list mounts", source };
         for point in mounts_below(&self.root).map_err(failed)? {
             unmount(&point)?;
         }
@@ -162,13 +164,13 @@ impl AllocDir {
         remove_tree::remove(&self.root).map_err(failed)
     }
 
-    /// Whether it is there.
+    /// Returns whether the directory exists.
     pub fn exists(&self) -> bool {
         std::fs::symlink_metadata(&self.root).is_ok()
     }
 }
 
-/// The directory `name` in `parent`, made if it is missing. A link in its place is refused.
+/// Opens the directory `name` in `parent`, creating it if necessary. Rejects a symlink.
 fn ensure(parent: impl AsFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
     let mode = Mode::from_bits_truncate(mode);
     match mkdirat(&parent, name, mode) {
@@ -177,15 +179,15 @@ fn ensure(parent: impl AsFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
     }
     let flags = OFlag::O_DIRECTORY | OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let fd = openat(&parent, name, flags, Mode::empty())?;
-    // The umask took bits from the mode above. One that is as it should be costs no write.
+    // `mkdirat` applied the umask. Skip the write if the mode is already correct.
     if Mode::from_bits_truncate(fstat(&fd)?.st_mode & 0o7777) != mode {
         fchmod(&fd, mode)?;
     }
     Ok(fd)
 }
 
-/// Writes a new file at `path` below `root`, with the directories on the way to it. It is there whole or not at all,
-/// also when the power fails or the disk is full: whoever comes again takes what is there for whole.
+/// Creates a file at `path` under `root`, with its parent directories. The write is atomic, even on
+/// power loss or a full disk, because a later call trusts any existing file.
 fn put(root: &Path, path: &Path, data: &[u8]) -> io::Result<()> {
     let mut names = Vec::new();
     for part in path.components() {
@@ -202,11 +204,11 @@ fn put(root: &Path, path: &Path, data: &[u8]) -> io::Result<()> {
     }
     match fstatat(&dir, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
         Err(Errno::ENOENT) => {}
-        // A task that was there before may have changed it.
+        // Keep an existing file: the task may have modified it.
         found => return Ok(found.map(drop)?),
     }
     let remove = || unlinkat(&dir, UNFINISHED, UnlinkatFlags::NoRemoveDir);
-    // What an agent that did not come to its end has left.
+    // Left behind by an interrupted write.
     remove().unwrap_or_default();
     let written = put_new(&dir, data).and_then(|()| Ok(renameat(&dir, UNFINISHED, &dir, name)?));
     if written.is_err() {
@@ -229,14 +231,14 @@ fn is_tmpfs(dir: &OwnedFd) -> io::Result<bool> {
     Ok(nix::sys::statfs::fstatfs(dir)?.filesystem_type() == nix::sys::statfs::TMPFS_MAGIC)
 }
 
-/// Mount points below `root`, the innermost first.
+/// Returns the mount points under `root`, innermost first.
 fn mounts_below(root: &Path) -> io::Result<Vec<PathBuf>> {
-    // The kernel knows mount points by their real names; the data directory may be behind a link.
+    // The kernel lists canonical paths, and the data directory may be behind a symlink.
     let root = match root.canonicalize() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         found => found?,
     };
-    // Other mount points of the machine may have names that are no text.
+    // Other mount points on the host may not be valid UTF-8.
     let table = std::fs::read("/proc/self/mountinfo")?;
     let table = String::from_utf8_lossy(&table);
     let mut found: Vec<PathBuf> = table
@@ -250,7 +252,7 @@ fn mounts_below(root: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// `\040` and its like, as proc(5) writes blanks in mount points.
+/// Decodes the octal escapes, such as `\040`, that proc(5) uses in mount points.
 fn unescaped(text: &str) -> String {
     let mut plain = Vec::with_capacity(text.len());
     let mut bytes = text.as_bytes();
@@ -280,12 +282,13 @@ fn build_task(root: &OwnedFd, task: &Task) -> io::Result<()> {
     keep_in_memory(&secrets, task.resources.secrets_mb.max(1), 0o777)
 }
 
-/// Mounts a tmpfs on `dir`, unless it is one or this agent may not mount: what is in it never reaches a disk.
+/// Mounts a tmpfs on `dir`, so that its contents never reach the disk. Does nothing if it is
+/// already a tmpfs or the agent is not root.
 fn keep_in_memory(dir: &OwnedFd, mib: i64, mode: u32) -> io::Result<()> {
     if !nix::unistd::geteuid().is_root() || is_tmpfs(dir)? {
         return Ok(());
     }
-    // Through /proc: the directory that was opened, whatever its name means by now.
+    // Mount through `/proc`, so that a rename of the opened directory cannot redirect the mount.
     let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(dir));
     let options = format!("size={mib}m,mode={mode:o}");
     let flags = MsFlags::MS_NOEXEC | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
@@ -295,7 +298,7 @@ fn keep_in_memory(dir: &OwnedFd, mib: i64, mode: u32) -> io::Result<()> {
 
 fn unmount(point: &Path) -> Result<(), DirError> {
     match umount2(point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
-        // Not mounted, not there, or not ours to unmount because we never could mount.
+        // Not mounted, missing, or the agent is unprivileged and never mounted it.
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT | Errno::EPERM) => Ok(()),
         Err(errno) => {
             let source = errno.into();
@@ -310,7 +313,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes its mounts away, also when the test fails.
+    /// Removes the directory and its mounts on drop, even if the test fails.
     struct Removed(AllocDir);
 
     impl Drop for Removed {
@@ -376,7 +379,7 @@ mod tests {
         let local = dir.0.task("main").join("local");
         let (input, sent) = (local.join("in/data"), vec![7; 20_000]);
         if nix::unistd::geteuid().is_root() {
-            // A disk that is full too early, and is not any more when the agent tries again.
+            // The disk is full on the first attempt and has space on the retry.
             let size = |flags, size| {
                 mount(Some("tmpfs"), &local, Some("tmpfs"), flags, Some(size)).unwrap();
             };
@@ -388,7 +391,7 @@ mod tests {
         dir.0.put_local("main", Path::new("in/data"), &sent).unwrap();
         assert_eq!(std::fs::read(&input).unwrap(), sent);
         assert_eq!(std::fs::read_dir(local.join("in")).unwrap().count(), 1);
-        // By the task, and it stays as the task left it.
+        // A change by the task is preserved.
         std::fs::write(&input, "").unwrap();
         dir.0.put_local("main", Path::new("in/data"), &sent).unwrap();
         assert_eq!(std::fs::read(&input).unwrap(), b"");

@@ -1,4 +1,4 @@
-//! ◇ How an allocation is told what to do, and how it tells how it is.
+//! Commands to an allocation runner, and the status that it publishes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,38 +9,39 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::error::ClientError;
 use crate::task::handle::TaskLine;
 
-/// What an allocation is told.
+/// Message in an allocation runner's mailbox.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// The servers changed something of it.
+    /// The servers modified the allocation.
     Update(Arc<Allocation>),
-    /// The node has other addresses.
+    /// The node's addresses changed.
     Moved,
-    /// Stop if it runs, and leave nothing of it.
+    /// Stop the allocation and remove all its files.
     Destroy,
-    /// Run all tasks again in order.
+    /// Restart all tasks in lifecycle order.
     StartOver { reason: String, reply: oneshot::Sender<Result<(), ClientError>> },
 }
 
-/// How an allocation is.
+/// Status that an allocation runner publishes.
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "answers to separate questions")]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct View {
-    /// As the servers last gave it.
+    /// Latest version received from the servers.
     pub alloc: Arc<Allocation>,
-    /// The cluster whose servers gave it.
+    /// ID of the cluster that assigned it.
     pub cluster: Arc<str>,
-    /// Whether nothing of it runs and what its tasks shared is undone: it may be collected.
+    /// Whether all tasks have stopped and the shared resources are released, so that it can be
+    /// garbage-collected.
     pub ended: bool,
-    /// Whether it is being stopped, or has ended.
+    /// Whether it is stopping or has stopped.
     pub stopping: bool,
-    /// Whether nothing of it is left.
+    /// Whether it has been removed from the node.
     pub gone: bool,
-    /// What its checks found last, by id.
+    /// Latest check results, by check ID.
     pub checks: Arc<BTreeMap<String, AllocCheck>>,
 }
 
-/// An allocation's mailbox, how it is, and its tasks.
+/// Mailbox and status of an allocation runner, and the handles of its tasks.
 #[derive(Debug, Clone)]
 pub(crate) struct AllocLine {
     pub orders: mpsc::Sender<Order>,
@@ -49,7 +50,7 @@ pub(crate) struct AllocLine {
 }
 
 impl AllocLine {
-    /// Tells the allocation; waits when its mailbox is full. One that is no more needs no orders.
+    /// Sends a command, waiting if the mailbox is full. Does nothing if the runner has exited.
     pub(crate) async fn tell(&self, order: Order) {
         drop(self.orders.send(order).await);
     }

@@ -1,12 +1,14 @@
-//! ◆ Whether an allocation counts as healthy in its deployment.
+//! Decides whether an allocation is healthy, for deployments and drains.
 //!
 //! ```text
-//!  Watching ── all tasks run and all checks pass, for min_healthy_time ──▶ Healthy
-//!      ├────── a task is dead that should not be ────────────────────────▶ Unhealthy
-//!      └────── healthy_deadline has passed ──────────────────────────────▶ Unhealthy
+//!  Undecided ── all tasks run and all checks pass for min_healthy_time ──▶ Healthy
+//!      ├─────── a required task is dead ─────────────────────────────────▶ Unhealthy
+//!      └─────── healthy_deadline has passed ─────────────────────────────▶ Unhealthy
 //! ```
 //!
-//! A task that is started again puts the clock back, and so does a check that fails.
+//! A task restart or a failed check resets `min_healthy_time`.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +17,18 @@ use stead_model::{Allocation, JobType, Nanos, Steady, TaskState, duration};
 
 use super::lifecycle::Role;
 
-/// What makes an allocation healthy.
+/// Health settings from the `update` or `migrate` block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Terms {
-    /// How long everything must run.
+    /// Time for which all tasks must run.
     pub min_healthy_time: Nanos,
-    /// How long it may take until then.
+    /// Time within which the allocation must become healthy.
     pub healthy_deadline: Nanos,
-    /// Whether checks must pass, or tasks need only run.
+    /// Whether checks must also pass.
     pub with_checks: bool,
 }
 
-/// A task that must run.
+/// State of a task that must be running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member {
     phase: TaskPhase,
@@ -34,7 +36,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// None for a task that health does not depend on: it has done its work, or comes after the others.
+    /// Returns `None` for tasks that do not affect health: poststop tasks and successfully
+    /// completed hooks.
     pub fn of(role: Role, state: &TaskState, started: Option<Steady>) -> Option<Self> {
         let counts = match role {
             Role::Poststop => false,
@@ -45,17 +48,18 @@ impl Member {
     }
 }
 
-/// A check that must pass.
+/// State of a check that must pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gate {
-    /// Its name.
+    /// Name of the check.
     pub check: String,
-    /// Since when it passes, if it does.
+    /// Time since which it has been passing.
     pub well_since: Option<Steady>,
 }
 
 impl Terms {
-    /// The terms for `alloc`; none when nobody waits for its health, or a person decides it.
+    /// Returns the criteria for `alloc`, or `None` if its health is already decided, not needed or
+    /// set manually.
     pub fn of(alloc: &Allocation) -> Option<Self> {
         let decided =
             alloc.deployment_status.as_ref().is_some_and(|status| status.healthy.is_some());
@@ -71,7 +75,8 @@ impl Terms {
                 with_checks: update.health_check == "checks",
             });
         }
-        // Nomad: without a deployment health matters to a drain, which knows service jobs only.
+        // As in Nomad, health outside a deployment matters only to drains, which track only service
+        // jobs.
         let migrate = group.migrate.as_ref().filter(|_| job.kind == JobType::Service)?;
         Some(Self {
             min_healthy_time: migrate.min_healthy_time,
@@ -81,30 +86,32 @@ impl Terms {
     }
 }
 
-/// How the templates of a task are.
+/// Render status of a task's templates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Templates {
-    /// This agent has not looked at them yet.
+    /// This agent has not rendered them yet.
     Unknown,
-    /// All are rendered, since then.
+    /// All templates have been rendered since this time.
     Rendered(Steady),
-    /// The task keeps old files, and why.
+    /// Rendering failed with this error, and the task keeps its old files.
     Broken(String),
 }
 
-/// What was found.
+/// Result of a health evaluation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Look again when a task changes, at the latest at this time.
+    /// Evaluate again when a task changes, or at this time at the latest.
     Undecided(Steady),
-    /// It is.
+    /// The allocation is healthy.
     Healthy,
-    /// It is not, and why, by task.
+    /// The allocation is unhealthy, with a reason for each task.
     Unhealthy(BTreeMap<String, String>),
 }
 
-/// Looks at the tasks and checks. `since` is when the watching began. `templates` are those of tasks that were given others then:
-/// such tasks have to go on for as long as those that start, from when they have the new files.
+/// Evaluates the tasks and checks. `since` is when tracking began.
+///
+/// `templates` covers the tasks whose templates were updated in place. These must run for
+/// `min_healthy_time` with the new files, like newly started tasks.
 pub fn look(
     terms: Terms,
     since: Steady,
@@ -115,7 +122,7 @@ pub fn look(
 ) -> Verdict {
     let deadline = since.plus(terms.healthy_deadline);
     if tasks.values().any(|task| task.phase == TaskPhase::Dead) {
-        // The others are not to blame.
+        // Blame only the dead tasks.
         let mut reasons = reasons(terms, templates, tasks, &[]);
         reasons.retain(|task, _| tasks[task].phase == TaskPhase::Dead);
         return Verdict::Unhealthy(reasons);
@@ -229,7 +236,8 @@ mod tests {
             look(TERMS, Steady(1000), &templates, &tasks, &[], Steady(now))
         };
         assert_eq!(at(None, 1001), Verdict::Healthy);
-        // Those of before the update count from there, one that was mended from then.
+        // Templates rendered before the update count from the update. Those fixed later count from
+        // the fix.
         for (rendered, healthy) in [(5, 1010), (1040, 1050)] {
             let all = || Some(Templates::Rendered(Steady(rendered)));
             assert_eq!(at(all(), healthy - 1), Verdict::Undecided(Steady(healthy)));

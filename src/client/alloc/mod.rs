@@ -1,10 +1,19 @@
-//! One allocation: what its tasks share, and the order in which they live and die.
+//! Runs one allocation: sets up the resources that its tasks share, and starts and stops the tasks
+//! in order.
 //!
-//! - [`lifecycle`] ◆ the order; [`status`] ◆ what the servers are told; [`health`] ◆ whether a deployment may go on.
-//! - [`network`] ◆ what it wants of the network room, and what the servers are told of it.
-//! - [`offer`], [`check`] ◆ the services it offers and how they are checked; `services` ◇ the checks at work.
-//! - [`dir`] ◇ the directories; `attach` ◇ directories and network, made and undone; `runner` ◇ waits, steps, acts,
-//!   and has `work` ◇ done beside it.
+//! Pure decision logic:
+//!
+//! - [`lifecycle`] orders the tasks.
+//! - [`status`] derives the status reported to the servers.
+//! - [`health`] decides deployment health.
+//! - [`network`] builds the network request.
+//! - `registration` and [`check`] resolve services and their checks.
+//!
+//! Effects:
+//!
+//! - `runner` is the event loop, and `background` runs its slow operations.
+//! - `setup` and [`dir`] create and remove the directories and the network.
+//! - `services` runs the checks.
 
 mod background;
 pub mod check;

@@ -1,4 +1,5 @@
-//! ◆ From an allocation to what it wants of the network, and back to what the servers are told.
+//! Converts an allocation into a network request, and the resulting network into the status
+//! reported to the servers. Pure: no I/O, clock or randomness.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -13,23 +14,23 @@ use stead_network::{Mode, NetworkPlan, NetworkRequest, NetworkStatus, PortReques
 
 use crate::task::interpolate::Names;
 
-/// Why an allocation's network cannot be asked for.
+/// Invalid network settings of an allocation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// No such mode here.
-    #[error("network mode `{0}` is not supported; use `host`, `bridge` or `none`")]
+    /// The network mode is not supported.
+    #[error("unsupported network mode `{0}`: expected `host`, `bridge` or `none`")]
     Mode(String),
-    /// A port is to be published on something that is no address.
+    /// A port's host address is not an IP address.
     #[error("port `{label}`: host address `{host_ip}` is not an IP address")]
     HostIp {
-        /// The port.
+        /// Label of the port.
         label: String,
-        /// What the scheduler gave it.
+        /// Address assigned by the scheduler.
         host_ip: String,
     },
 }
 
-/// What `alloc` wants of the network.
+/// Builds the network request for `alloc`.
 pub fn request(alloc: &Allocation, names: &Names<'_>) -> Result<NetworkRequest, RequestError> {
     let wanted = wanted(alloc);
     let mode = match wanted.map(|network| network.mode.as_str()) {
@@ -41,7 +42,8 @@ pub fn request(alloc: &Allocation, names: &Names<'_>) -> Result<NetworkRequest, 
     };
     let hostname = wanted.map(|network| names.fill(&network.hostname));
     let ports = &alloc.allocated_resources.shared.ports;
-    // What shares the host's network opens its ports itself; of several that may have the same one nobody can keep it.
+    // In host mode, tasks bind their own ports. A port with `ignore_collision` is shared, so it
+    // cannot be reserved.
     let is_kept = |port: &&AllocatedPort| mode != Mode::Host || !port.ignore_collision;
     let ports: Result<Vec<PortRequest>, RequestError> = ports
         .iter()
@@ -72,15 +74,16 @@ pub fn request(alloc: &Allocation, names: &Names<'_>) -> Result<NetworkRequest, 
     })
 }
 
-/// Whether its tasks are containers that have a network of their own though the group does not say so.
+/// Returns whether all tasks are containers that default to bridge mode, whatever the group's mode
+/// is.
 pub fn is_bridged(alloc: &Allocation) -> bool {
     let mode = wanted(alloc).map_or("", |network| network.mode.as_str());
     let tasks = alloc.group().map(|group| group.tasks.as_slice()).unwrap_or_default();
     !tasks.is_empty() && tasks.iter().all(|task| task.is_bridged(mode))
 }
 
-/// The allocation with its ports at addresses that the node has. It may have had others when the servers chose them: a router
-/// gives a machine that was restarted another one.
+/// Moves the allocation's ports to addresses that the node currently has. The addresses may have
+/// changed since scheduling, for example through DHCP after a reboot.
 pub fn with_node_addresses(alloc: Arc<Allocation>, node: &Node) -> Arc<Allocation> {
     let addresses = || node.node_resources.node_networks.iter().flat_map(|one| &one.addresses);
     let moved = |port: &AllocatedPort| {
@@ -93,7 +96,7 @@ pub fn with_node_addresses(alloc: Arc<Allocation>, node: &Node) -> Arc<Allocatio
         let mut asked = networks.flat_map(NetworkResource::ports);
         let network = asked.find(|one| one.label == port.label)?.host_network.as_str();
         let network = if network.is_empty() { "default" } else { network };
-        // An interface that is not up yet leaves the loopback one, which is no new address.
+        // While the interface is still down, only loopback is left. Do not move to it.
         let is_next = |new: &IpAddr| new.is_ipv4() == old.is_ipv4() && !new.is_loopback();
         let of_network = addresses().filter(|one| one.alias == network);
         of_network.filter_map(|one| one.address.parse().ok()).find(is_next)
@@ -112,14 +115,14 @@ pub fn with_node_addresses(alloc: Arc<Allocation>, node: &Node) -> Arc<Allocatio
     Arc::new(alloc)
 }
 
-/// Where the ports of an allocation are published.
+/// Returns the host address of each port of an allocation.
 pub fn published(alloc: &Allocation) -> Published {
     let ports = alloc.allocated_resources.shared.ports.iter();
     let ports = ports.filter_map(|port| Some((port.label.clone(), port.host_ip.parse().ok()?)));
     Published { alloc_id: alloc.id.to_string(), ports: ports.collect() }
 }
 
-/// The node's addresses, those of each interface together.
+/// Returns the node's addresses, grouped by interface.
 pub fn host_networks(node: &Node) -> Vec<Vec<IpAddr>> {
     let networks = node.node_resources.node_networks.iter().filter(|one| one.mode == "host");
     let addresses = |one: &NodeNetwork| {
@@ -128,7 +131,7 @@ pub fn host_networks(node: &Node) -> Vec<Vec<IpAddr>> {
     networks.map(addresses).collect()
 }
 
-/// The network of an allocation that shares the host's and asks for none of its ports: nothing is to be made.
+/// Returns the status directly if the request needs no setup: host mode without ports.
 pub fn bare(request: &NetworkRequest) -> Option<NetworkStatus> {
     if request.mode != Mode::Host || !request.ports.is_empty() {
         return None;
@@ -150,7 +153,7 @@ pub fn bare(request: &NetworkRequest) -> Option<NetworkStatus> {
     })
 }
 
-/// The group's network as it was given; as it was asked for when the scheduler left it alone.
+/// Returns the group's network as assigned by the scheduler, or else as requested in the job.
 fn wanted(alloc: &Allocation) -> Option<&NetworkResource> {
     let given = alloc.allocated_resources.shared.networks.first();
     given.or_else(|| alloc.group()?.networks.first())
@@ -161,7 +164,7 @@ fn dns(dns: &DnsConfig, names: &Names<'_>) -> Dns {
     Dns { servers: fill(&dns.servers), searches: fill(&dns.searches), options: fill(&dns.options) }
 }
 
-/// What the servers are told of the network; nothing for an allocation that shares the host's.
+/// Returns the network status to report to the servers, or `None` in host mode.
 pub fn told(alloc: &Allocation, status: &NetworkStatus) -> Option<AllocNetworkStatus> {
     let address = status.address?;
     Some(AllocNetworkStatus {
@@ -273,7 +276,7 @@ mod tests {
         };
         assert_eq!(at("192.0.2.7"), "192.0.2.7");
         assert_eq!(at("192.0.2.99"), "192.0.2.99");
-        // Its interface is not up yet.
+        // The interface is not up yet.
         assert_eq!(at("127.0.0.1"), "192.0.2.7");
     }
 

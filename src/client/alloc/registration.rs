@@ -1,4 +1,5 @@
-//! ◆ What an allocation offers to others: its services, with names, tags and addresses filled in on its node.
+//! Builds the service registrations of an allocation, with interpolated names and tags and resolved
+//! addresses. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -11,29 +12,30 @@ use crate::task::env::{self, Dirs, Scene};
 use crate::task::interpolate::Names;
 use crate::workload::Given;
 
-/// An allocation on its node.
+/// Inputs for resolving the services of an allocation.
 #[derive(Debug, Clone, Copy)]
 pub struct Ground<'a> {
     /// The allocation, with its job.
     pub alloc: &'a Allocation,
-    /// Its node.
+    /// Node that runs it.
     pub node: &'a Node,
-    /// The node's region.
+    /// Region of the node.
     pub region: &'a str,
-    /// Its addresses, when it has a network of its own.
+    /// Addresses of the allocation's own network, if it has one.
     pub inside: Option<&'a AllocNetworkStatus>,
 }
 
-/// A service, and how it is checked.
+/// A service with its checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// What the catalogue is told, but for its status.
+    /// Catalog entry. Its status is filled in later.
     pub registration: Registration,
-    /// Its checks.
+    /// Checks of the service.
     pub checks: Vec<Planned>,
 }
 
-/// Everything it offers once its tasks run, and why something cannot be offered.
+/// Resolves all services of the allocation. Also returns an error message for each service that
+/// cannot be resolved.
 pub fn offers(ground: Ground<'_>) -> (Vec<Offer>, Vec<String>) {
     let (mut offers, mut problems) = (Vec::new(), Vec::new());
     let (Some(job), Some(group)) = (ground.alloc.job.as_deref(), ground.alloc.group()) else {
@@ -52,7 +54,7 @@ pub fn offers(ground: Ground<'_>) -> (Vec<Offer>, Vec<String>) {
             task,
             node: ground.node,
             region: ground.region,
-            // What is offered is for others to read.
+            // Registrations are public, so secrets must not be interpolated.
             given: &Given::default(),
             network: ground.inside,
             dirs: Dirs::isolated(),
@@ -78,7 +80,7 @@ fn offer(
     let alloc = ground.alloc;
     let (name, port_label) = (names.fill(&service.name), names.fill(&service.port_label));
     if name.contains("${") {
-        return Err(format!("nothing is known here of what its name `{name}` is to hold"));
+        return Err(format!("name `{name}` contains an unresolved variable"));
     }
     let custom = names.fill(&service.address);
     let (address, port) = reach(ground, &service.address_mode, &custom, &port_label)?;
@@ -104,7 +106,8 @@ fn offer(
     Ok(Offer { registration, checks })
 }
 
-/// Where others reach the port with that label or number, by Nomad's `address_mode`. Without a port it is 0.
+/// Returns the address and port for a port label or number, according to Nomad's `address_mode`.
+/// The port is 0 if the label is empty.
 pub(super) fn reach(
     ground: Ground<'_>,
     mode: &str,
@@ -115,7 +118,7 @@ pub(super) fn reach(
     let number = label.parse::<u16>().ok();
     if given.is_none() && number.is_none() && !label.is_empty() {
         return Err(format!(
-            "port `{label}` is neither a label of the group's network nor a number"
+            "port `{label}` is neither a port label of the group's network nor a number"
         ));
     }
     let number = number.unwrap_or_default();
@@ -128,7 +131,7 @@ pub(super) fn reach(
             Ok((network.address_ipv6.clone(), inner))
         }
         ("alloc" | "alloc_ipv6", _) => {
-            Err(format!("address_mode `{mode}`: the allocation has no such address of its own"))
+            Err(format!("address_mode `{mode}`: the allocation's network has no such address"))
         }
         (_, _) if !custom.is_empty() => Ok((custom.to_owned(), outer)),
         (_, _) => {
@@ -139,19 +142,20 @@ pub(super) fn reach(
     }
 }
 
-/// How a task is to those who use what it offers.
+/// State of a task, as far as its services are concerned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// It runs, and is not being stopped.
+    /// Running and not being stopped.
     Runs,
-    /// It ended well.
+    /// Completed successfully.
     Done,
-    /// Neither.
+    /// Pending, stopping or failed.
     Away,
 }
 
-/// Whether what `owner` offers can be used: a task that runs; for the group, which has no name here, all its main tasks.
-/// One that is done, as in a batch job, is not missed.
+/// Returns whether the services of `owner` are available. A task's services require that it is
+/// running. Group services (empty `owner`) require that all main tasks are running or have
+/// completed successfully, and at least one is running.
 pub fn is_up(owner: &str, tasks: &BTreeMap<String, (Role, Presence)>) -> bool {
     if !owner.is_empty() {
         return tasks.get(owner).is_some_and(|(_, presence)| *presence == Presence::Runs);

@@ -1,4 +1,5 @@
-//! ◇ The services of an allocation, with their checks at work. Its runner owns them, wakes them and does what they need.
+//! Runs the health checks of an allocation and tracks its service registrations. The allocation
+//! runner owns and drives it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,13 +21,13 @@ use crate::checks::state::{Action, Check, Event};
 use crate::context;
 use crate::task::handle::TaskLine;
 
-/// So much of a script's output is kept for people.
+/// Maximum length of the script output recorded for a check.
 const KEPT: usize = 3 * 1024;
 
-/// How the tasks of the group are, by name.
+/// Lifecycle hook and availability of each task, by name.
 pub(super) type Presences = BTreeMap<String, (Role, Presence)>;
 
-/// How the tasks of `alloc` are to those who use their services.
+/// Reads the availability of each task from its runner.
 pub(super) fn presences(alloc: &Allocation, lines: &BTreeMap<String, TaskLine>) -> Presences {
     let tasks = alloc.group().into_iter().flat_map(|group| &group.tasks);
     let presence = |task: &Task| {
@@ -45,29 +46,29 @@ pub(super) fn presences(alloc: &Allocation, lines: &BTreeMap<String, TaskLine>) 
 
 pub(super) struct Services {
     trust: Trust,
-    /// Whether the catalogue is told that all is well, whatever checks say.
+    /// Whether to register services as healthy regardless of their checks.
     lists_unhealthy: bool,
-    /// What the job offers; not known until the allocation has its network.
+    /// Resolved services. `None` until the allocation has its network.
     offers: Option<Vec<Offer>>,
     checks: BTreeMap<String, Check>,
-    /// What was last found, for people.
+    /// Latest check results, for the API.
     found: Arc<BTreeMap<String, AllocCheck>>,
     questions: FuturesUnordered<BoxFuture<'static, Answer>>,
 }
 
-/// An answer to a question of a check.
+/// Result of one probe or script.
 pub(super) struct Answer {
     check: String,
     round: u64,
     outcome: Outcome,
 }
 
-/// What checks need of the runner.
+/// Actions that the checks request from the runner.
 #[derive(Debug, Default)]
 pub(super) struct Needs {
-    /// To be tended again at this time.
+    /// Time at which to poll the checks again.
     pub wake: Option<Steady>,
-    /// Tasks to be started again, each with the reason; without a name all.
+    /// Name and reason for each task to restart. An empty name restarts all tasks.
     pub restarts: Vec<(String, String)>,
 }
 
@@ -89,8 +90,11 @@ impl Services {
         }
     }
 
-    /// Takes over what the job says now; gives what cannot be offered. Checks that stay the same go on. `told` is what
-    /// the catalogue was told last: what was well under an earlier agent need not prove it anew.
+    /// Resolves the services from the current job, and returns the errors. Unchanged checks keep
+    /// their state.
+    ///
+    /// `registered` holds the previous registrations. A service that was healthy, even under a
+    /// previous agent, stays healthy until a check fails.
     pub(super) fn offer(&mut self, ground: Ground<'_>, told: &[Registration]) -> Vec<String> {
         let (offers, problems) = registration::offers(ground);
         let planned = |offers: &[Offer]| -> BTreeMap<String, Planned> {
@@ -121,7 +125,7 @@ impl Services {
         self.offers.as_deref().unwrap_or_default()
     }
 
-    /// Begins, goes on with and ends checks, as their services' tasks run or not.
+    /// Starts, advances or stops each check, depending on whether its service's tasks are running.
     pub(super) fn tend(
         &mut self,
         tasks: &Presences,
@@ -141,7 +145,7 @@ impl Services {
                             self.questions.push(asked);
                         }
                         Action::WakeAt(time) => needs.wake_at(time),
-                        // Only answers lead to it.
+                        // Only a probe result produces this action.
                         Action::Restart => {}
                     }
                 }
@@ -150,7 +154,7 @@ impl Services {
         needs
     }
 
-    /// The next answer. May be dropped and asked again: nothing is lost.
+    /// Waits for the next check result. Cancel safe.
     pub(super) async fn next(&mut self) -> Answer {
         match self.questions.next().await {
             Some(answer) => answer,
@@ -158,7 +162,7 @@ impl Services {
         }
     }
 
-    /// Takes an answer into account.
+    /// Applies a check result.
     pub(super) fn judge(&mut self, answer: Answer, alloc: &str, now: Steady) -> Needs {
         let mut needs = Needs::default();
         let planned = self.offers.iter().flatten().find_map(|offer| {
@@ -179,7 +183,7 @@ impl Services {
                     let reason = format!("healthcheck: check \"{}\" unhealthy", planned.name);
                     needs.restarts.push((planned.task.clone(), reason));
                 }
-                // Only time leads to it.
+                // Only `Begin` and `Tick` produce this action.
                 Action::Ask { .. } => {}
             }
         }
@@ -199,8 +203,8 @@ impl Services {
         needs
     }
 
-    /// What the catalogue is to have: what is offered by tasks that run, each with what its checks say. After a restart of
-    /// the agent what the earlier one told holds until offers are known again.
+    /// Returns the registrations of the running tasks, each with the status of its checks. After an
+    /// agent restart, the previous registrations apply until the services are resolved again.
     pub(super) fn listed(&self, tasks: &Presences, told: &[Registration]) -> Vec<Registration> {
         let Some(offers) = &self.offers else {
             let is_up = |told: &&Registration| registration::is_up(&told.task, tasks);
@@ -222,7 +226,7 @@ impl Services {
         offers.iter().filter(is_up).map(listed).collect()
     }
 
-    /// The checks that a deployment waits for.
+    /// Returns the checks that affect deployment health.
     pub(super) fn gates(&self) -> Vec<Gate> {
         let checks = self.offers().iter().flat_map(|offer| &offer.checks);
         let gate = |planned: &Planned| Gate {
@@ -232,7 +236,7 @@ impl Services {
         checks.filter(|planned| !planned.is_readiness).map(gate).collect()
     }
 
-    /// What was last found, by the check's id.
+    /// Returns the latest results, by check ID.
     pub(super) fn found(&self) -> Arc<BTreeMap<String, AllocCheck>> {
         Arc::clone(&self.found)
     }
@@ -258,24 +262,24 @@ fn ask(
                 Some(handle) => {
                     let ran = tokio::time::timeout(planned.timeout, run(&handle, command)).await;
                     ran.unwrap_or_else(|_| {
-                        Outcome::bad(format!("not done within {} ms", planned.timeout.as_millis()))
+                        Outcome::bad(format!("timed out after {} ms", planned.timeout.as_millis()))
                     })
                 }
-                None => Outcome::bad(format!("task {task} does not run")),
+                None => Outcome::bad(format!("task {task} is not running")),
             },
         };
         Answer { check: planned.id, round, outcome }
     })
 }
 
-/// Runs a script in its task. Dropping it ends the script.
+/// Runs a script check in its task. Dropping the future kills the script.
 async fn run(handle: &TaskHandle, command: Vec<String>) -> Outcome {
     let request = ExecRequest { command, ..ExecRequest::default() };
     let mut session = match handle.exec(&request).await {
         Ok(session) => session,
         Err(error) => return Outcome::bad(error::chain(&error)),
     };
-    // A script that reads finds the end at once; one that has ended needs no telling.
+    // Give the script EOF on stdin. An error means that it has already exited.
     drop(session.input.close().await);
     let mut output = Vec::new();
     loop {

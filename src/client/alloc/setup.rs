@@ -1,4 +1,5 @@
-//! ◇ What the tasks of an allocation share: its directory and its network, made before them and undone after them.
+//! Creates the directory and network of an allocation before its tasks start, and removes them
+//! afterwards.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,8 +19,9 @@ use crate::task::env::identity;
 use crate::task::interpolate::Names;
 use crate::task::prepare::Attached;
 
-/// Makes directory and network, both at once, and writes down what was made before it is used, unless the journal has it from an
-/// earlier agent. On failure what was made stays; [`detach`] removes it.
+/// Creates the directory and the network concurrently, and journals them before they are used.
+/// Skips the journal write if a previous agent recorded the same. After a failure, [`tear_down`]
+/// removes the partial result.
 pub(super) async fn attach(
     site: Arc<Site>,
     mut row: AllocRow,
@@ -29,7 +31,7 @@ pub(super) async fn attach(
     let known = is_journaled.then(|| row.network.clone());
     let Some(group) = row.alloc.group().cloned() else {
         return Err(format!(
-            "alloc {}: its job has no group {}",
+            "alloc {}: task group {} is not in its job",
             row.alloc.id, row.alloc.task_group
         ));
     };
@@ -58,7 +60,7 @@ pub(super) async fn attach(
             attached.etc = etc(&site, row.alloc.id.as_str(), &status.plan, searches).await?;
         }
     }
-    // Before this row nothing of the allocation is known: what was made would be removed by the next agent.
+    // Until this row is written, the next agent would treat the directory and network as leftovers.
     if known.as_ref() != Some(&row.network) {
         let written = site.journal.commit(vec![Entry::Alloc(&row)]).await;
         written.map_err(|error| error::chain(&error))?;
@@ -66,10 +68,10 @@ pub(super) async fn attach(
     Ok((attached, row))
 }
 
-/// What the job was dispatched with.
+/// Returns the decoded dispatch payload.
 fn payload(row: &AllocRow) -> Vec<u8> {
     let text = row.alloc.job.as_ref().and_then(|job| job.payload.as_deref());
-    // It was encoded by the servers.
+    // The servers encoded it, so it is valid base64.
     base64::engine::general_purpose::STANDARD.decode(text.unwrap_or_default()).unwrap_or_default()
 }
 
@@ -88,7 +90,7 @@ async fn build(site: &Site, dir: AllocDir, group: TaskGroup, row: &AllocRow) -> 
     blocking(move || make().map_err(|error: DirError| error::chain(&error))).await
 }
 
-/// The network. Asked for again after a restart of the agent, the room gives what is there.
+/// Sets up the network. After an agent restart, this returns the existing one.
 async fn set_up(site: &Site, row: &AllocRow) -> Result<Option<NetworkStatus>, String> {
     let node = Arc::clone(&site.node.borrow());
     let region = &site.settings.region;
@@ -103,16 +105,16 @@ async fn set_up(site: &Site, row: &AllocRow) -> Result<Option<NetworkStatus>, St
     match room {
         Some(room) => room.setup(&request).await.map(Some).map_err(|error| error::chain(&error)),
         None if request.mode == Mode::Host || network::is_bridged(&row.alloc) => Ok(None),
-        None => Err("network: this agent makes no networks; it must run as root".to_owned()),
+        None => Err("network: this agent cannot create networks; hint: run it as root".to_owned()),
     }
 }
 
-/// Whether nothing was made: the host's network, and no port of it.
+/// Whether the plan needs no setup: host networking without ports.
 fn is_bare(plan: &NetworkPlan) -> bool {
     plan.attachment == Attachment::Host && plan.ports.is_empty()
 }
 
-/// Files that tasks with a root of their own see in /etc.
+/// Writes the `/etc` files for tasks with their own root filesystem.
 async fn etc(
     site: &Site,
     alloc: &str,
@@ -121,7 +123,7 @@ async fn etc(
 ) -> Result<EtcFiles, String> {
     let (dir, plan) = (etc_dir(site, alloc), plan.clone());
     let failed =
-        |path: &Path, error: &std::io::Error| format!("`{}`: write: {error}", path.display());
+        |path: &Path, error: &std::io::Error| format!("failed to write `{}`: {error}", path.display());
     blocking(move || {
         let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
         let resolvers = etc_files::HOST_RESOLV_CONFS.map(|path| read(Path::new(path)));
@@ -130,7 +132,7 @@ async fn etc(
         std::fs::create_dir_all(&dir).map_err(|error| failed(&dir, &error))?;
         let write = |name: &str, text: &str| {
             let path = dir.join(name);
-            // Tasks that run see it, and must not find it empty for a moment.
+            // Running tasks have the file mounted, so avoid truncating it needlessly.
             if read(&path) != text {
                 std::fs::write(&path, text).map_err(|error| failed(&path, &error))?;
             }
@@ -153,7 +155,8 @@ fn etc_dir(site: &Site, alloc: &str) -> PathBuf {
     site.settings.state_dir.join("etc").join(alloc)
 }
 
-/// Undoes it, except for the files. Goes on after a failure and tells all of them. May be repeated.
+/// Removes the network and the secrets, but keeps the other files. Continues after a failure and
+/// returns all errors. Idempotent.
 pub(super) async fn detach(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec<String> {
     let network = async {
         match site.networks.opened().await {
@@ -173,13 +176,13 @@ pub(super) async fn detach(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec
     failures
 }
 
-/// Removes the files as well. May be repeated.
+/// Like [`tear_down`], and also removes all files. Idempotent.
 pub(super) async fn remove(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec<String> {
     let id = row.alloc.id.clone();
     let records = site.settings.state_dir.join("tasks").join(id.as_str());
     let etc = etc_dir(&site, id.as_str());
     if row.alloc.job.is_none() {
-        // Nobody knows its tasks any more, so nobody else ends them.
+        // The task list is lost, so no task runner will stop the processes.
         site.drivers.end_unknown(&site.settings.cgroup_parent, id.as_str()).await;
     }
     let mut failures = detach(site, row, dir.clone()).await;
@@ -188,7 +191,7 @@ pub(super) async fn remove(site: Arc<Site>, row: AllocRow, dir: AllocDir) -> Vec
             dir.remove().err().map(|error| error::chain(&error)).into_iter().collect();
         for dir in [records, etc] {
             let failed = remove_tree::remove(&dir).err();
-            failures.extend(failed.map(|error| format!("`{}`: remove: {error}", dir.display())));
+            failures.extend(failed.map(|error| format!("failed to remove `{}`: {error}", dir.display())));
         }
         Ok(failures)
     });
@@ -201,5 +204,5 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, String> {
     tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|error| Err(format!("unexpected end of a worker: {error}")))
+        .unwrap_or_else(|error| Err(format!("blocking task failed: {error}")))
 }

@@ -1,4 +1,5 @@
-//! ◆ What a node says of an allocation, from how its tasks are.
+//! Derives the client status of an allocation from its task states.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use stead_model::{Allocation, ClientStatus, Nanos, TaskState};
 
 use crate::journal::AllocRow;
 
-/// The status, and Nomad's sentence about it.
+/// Returns the status and Nomad's description of it.
 pub fn derive(tasks: &BTreeMap<String, TaskState>) -> (ClientStatus, &'static str) {
     let any = |wanted: TaskPhase| tasks.values().any(|task| task.state == wanted);
     if tasks.values().any(|task| task.state == TaskPhase::Dead && task.failed) {
@@ -21,7 +22,8 @@ pub fn derive(tasks: &BTreeMap<String, TaskState>) -> (ClientStatus, &'static st
     }
 }
 
-/// The same, as the servers are told: an end only when all that was shared is undone.
+/// Returns the status to report to the servers. A terminal status is withheld until the shared
+/// resources are released.
 pub fn told(tasks: &BTreeMap<String, TaskState>, row: &AllocRow) -> (ClientStatus, &'static str) {
     let (status, text) = derive(tasks);
     if status.is_terminal() && !row.ended {
@@ -33,19 +35,19 @@ pub fn told(tasks: &BTreeMap<String, TaskState>, row: &AllocRow) -> (ClientStatu
         };
     }
     if row.forsaken && status == ClientStatus::Complete {
-        // They may still want it, and have it run elsewhere.
-        return (ClientStatus::Failed, "No server answered in time");
+        // Report a failure, so that the servers reschedule it if it is still needed.
+        return (ClientStatus::Failed, "Stopped after losing contact with the servers");
     }
     if row.recalled && tasks.values().any(TaskState::was_ended) {
-        return (ClientStatus::Lost, "It was stopped after the snapshot that the servers restored");
+        return (ClientStatus::Lost, "Stopped after the restored snapshot was taken");
     }
     if row.expired && status.is_terminal() {
-        return (ClientStatus::Complete, "Ran for its max_run_duration");
+        return (ClientStatus::Complete, "Reached max_run_duration");
     }
     (status, text)
 }
 
-/// How long an allocation may run while no server answers; none where it goes on.
+/// Returns the group's `stop_on_client_after`, if set.
 pub fn alone_for_at_most(alloc: &Allocation) -> Option<Nanos> {
     alloc.group()?.disconnect.as_ref()?.stop_on_client_after
 }

@@ -1,4 +1,4 @@
-//! ◇ Unpacks an archive into a [`Tree`], however hostile it is.
+//! Unpacks an untrusted archive into a `ConfinedDir`, within limits on size and file count.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -15,70 +15,71 @@ use zip::ZipArchive;
 use super::confined_dir::Tree;
 use super::format::Format;
 
-/// Memory for the dictionary of an xz archive, in KiB: more than `xz -9` needs.
+/// Memory limit for the dictionary of an xz archive, in KiB. Sufficient for `xz -9`.
 const XZ_MEMORY: u32 = 128 << 10;
 
-/// No link leads to a longer path.
+/// `PATH_MAX`, the longest possible symlink target.
 const LONGEST_LINK: u64 = 4096;
 
-/// What is wanted of an archive.
+/// Selects the entries to extract.
 #[derive(Debug)]
 pub(super) struct Wanted<'a> {
-    /// Names of directories in each other; `*` stands for any letters.
+    /// Path components of the subdirectory to extract. Each may contain `*` wildcards.
     pub part: &'a [String],
-    /// What the only file is called, where there must be only one.
+    /// If set, the archive must contain exactly one file, which gets this name.
     pub only: Option<&'a OsStr>,
 }
 
-/// What an archive may still hold, and whether anybody waits for it.
+/// Remaining limits of an extraction, and its cancellation flag.
 #[derive(Debug)]
 pub(super) struct Budget {
-    /// Bytes that may be read of it.
+    /// Unpacked bytes that may still be read.
     pub bytes: u64,
-    /// Files and directories that it may name.
+    /// Maximum number of files and directories.
     pub entries: u64,
-    /// Set by whoever gives up.
+    /// Set when the caller cancels the extraction.
     pub given_up: Arc<AtomicBool>,
 }
 
-/// Why an archive is not unpacked.
+/// Failure to unpack an archive.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// It is broken, or none.
-    #[error("the archive cannot be read")]
+    /// The archive is corrupt or in another format.
+    #[error("failed to read the archive")]
     Read(#[source] io::Error),
-    /// It is no tar archive.
+    /// The tar stream is invalid.
     #[error(transparent)]
     Tar(#[from] TarError),
-    /// Something in it cannot be written.
-    #[error("`{path}` of the archive")]
+    /// An entry could not be written.
+    #[error("failed to extract `{path}`")]
     Entry {
-        /// Its name there.
+        /// Path within the archive.
         path: String,
-        /// Why not.
+        /// Underlying error.
         #[source]
         source: io::Error,
     },
-    /// Something in it would be outside.
-    #[error("`{0}` leads out of the archive")]
+    /// An entry's path escapes the destination.
+    #[error("archive entry `{0}` escapes the destination")]
     Escape(String),
-    /// Something in it is no file.
-    #[error("`{0}` of the archive is a device")]
+    /// An entry is a device or a FIFO.
+    #[error("archive entry `{0}` is a device or FIFO")]
     Device(String),
-    /// What is wanted is not there.
-    #[error("nothing in the archive is called `{0}`")]
+    /// The requested subdirectory is not in the archive.
+    #[error("no archive entry matches `{0}`")]
     Nothing(String),
-    /// One file was wanted.
-    #[error("mode `file` takes one file, and the archive has more; `any` or `dir` unpacks it")]
+    /// The archive has several files where one was expected.
+    #[error("mode `file` expects one file, but the archive has several; hint: use mode `any` or `dir`")]
     Several,
-    /// It is too large.
+    /// The archive exceeds the file count limit.
     #[error(
-        "it has too many files; client {{ artifact {{ decompression_file_count_limit }} }} allows more"
+        "archive has too many files; hint: raise client {{ artifact {{ \
+         decompression_file_count_limit }} }}"
     )]
     Entries,
 }
 
-/// A stream that fails where it is longer than it may be, or nobody waits for it any more.
+/// Reader that fails once the byte budget is exhausted or the extraction is cancelled.
 pub(super) struct Limited<'a, R> {
     pub data: R,
     pub budget: &'a mut Budget,
@@ -87,20 +88,21 @@ pub(super) struct Limited<'a, R> {
 impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.budget.given_up.load(Ordering::Relaxed) {
-            return Err(io::Error::other("nobody waits for it any more"));
+            return Err(io::Error::other("extraction was cancelled"));
         }
         let read = self.data.read(buffer)?;
         let left = self.budget.bytes.checked_sub(u64::try_from(read).unwrap_or(u64::MAX));
         self.budget.bytes = left.ok_or_else(|| {
             io::Error::other(
-                "it unpacks to more than the disk has room for, or client { artifact { decompression_size_limit } } allows",
+                "unpacked size exceeds the free disk space or client { artifact { \
+                 decompression_size_limit } }",
             )
         })?;
         Ok(read)
     }
 }
 
-/// Decides where entries go.
+/// Maps archive entries to destination paths and counts them.
 struct Placing<'a> {
     wanted: &'a Wanted<'a>,
     left: u64,
@@ -108,7 +110,7 @@ struct Placing<'a> {
 }
 
 impl Placing<'_> {
-    /// Where an entry goes; none when it is not wanted.
+    /// Returns the destination of an entry, or `None` to skip it.
     fn place(&mut self, path: &[u8], is_file: bool) -> Result<Option<PathBuf>, ArchiveError> {
         self.left = self.left.checked_sub(1).ok_or(ArchiveError::Entries)?;
         let Some(place) = self.within(path)? else { return Ok(None) };
@@ -122,7 +124,7 @@ impl Placing<'_> {
         Ok(Some(place).filter(|place| !place.as_os_str().is_empty()))
     }
 
-    /// The path within the wanted part.
+    /// Returns the path relative to the selected subdirectory, or `None` if it lies outside.
     fn within(&self, path: &[u8]) -> Result<Option<PathBuf>, ArchiveError> {
         let names: Vec<&[u8]> =
             path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")).collect();
@@ -136,7 +138,7 @@ impl Placing<'_> {
         if names.len() < part.len() || !part.iter().zip(&names).all(fits) {
             return Ok(None);
         }
-        // A part that is a file keeps its name.
+        // If the selection names a file, the file keeps its name.
         let is_file = names.len() == part.len() && !path.ends_with(b"/");
         let from = part.len().saturating_sub(usize::from(is_file));
         Ok(Some(names[from..].iter().map(|name| OsStr::from_bytes(name)).collect()))
@@ -147,7 +149,7 @@ fn text(path: &[u8]) -> String {
     String::from_utf8_lossy(path).chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
-/// Unpacks the archive in `file`, from its beginning.
+/// Rewinds `file` and unpacks it into the destination.
 pub(super) fn unpack(
     mut file: File,
     format: Format,
@@ -172,14 +174,14 @@ pub(super) fn unpack(
     Ok(())
 }
 
-/// Writes a file whole.
+/// Creates a file with the given mode and contents.
 pub(super) fn write(tree: &Tree, path: &Path, mode: u32, mut data: impl Read) -> io::Result<()> {
     let mut file = tree.create(path)?;
     io::copy(&mut data, &mut file)?;
     tree.finish(&file, mode)
 }
 
-/// What `file` holds, decompressed as its first bytes say.
+/// Returns a decompressing reader. The compression is detected from the magic bytes.
 fn plain(file: File) -> Result<Box<dyn Read>, ArchiveError> {
     let mut reader = BufReader::with_capacity(256 << 10, file);
     let start = reader.fill_buf().map_err(ArchiveError::Read)?;
@@ -206,7 +208,7 @@ fn untar(data: impl Read, placing: &mut Placing<'_>, tree: &Tree) -> Result<(), 
             Kind::Symlink => tree.symlink(&place, OsStr::from_bytes(&entry.link)),
             Kind::HardLink => match placing.within(&entry.link)? {
                 Some(target) => tree.hard_link(&place, &target),
-                None => Err(io::Error::other("it is the same as a file that is not wanted")),
+                None => Err(io::Error::other("hard link target is outside the selected subdirectory")),
             },
             Kind::Char { .. } | Kind::Block { .. } | Kind::Fifo => {
                 return Err(ArchiveError::Device(text(&entry.path)));
@@ -224,7 +226,7 @@ fn write_entry(tree: &Tree, place: &Path, entry: &Entry, data: &mut impl Read) -
         file.seek(SeekFrom::Start(extent.offset))?;
         io::copy(&mut data.take(extent.length), &mut file)?;
     }
-    // Holes take no room, however long they are.
+    // Holes in a sparse file use no disk space, so they do not count against the budget.
     file.set_len(entry.size)?;
     tree.finish(&file, entry.mode)
 }
@@ -235,7 +237,7 @@ fn unzip(
     placing: &mut Placing<'_>,
     tree: &Tree,
 ) -> Result<(), ArchiveError> {
-    // The library has all of its directory in memory, so that is looked at first.
+    // The `zip` crate loads the whole central directory into memory, so check its size first.
     if zip_entries(&mut file).map_err(ArchiveError::Read)? > placing.left {
         return Err(ArchiveError::Entries);
     }
@@ -246,7 +248,7 @@ fn unzip(
         let path = entry.name_raw().to_vec();
         let is_file = !entry.is_dir() && !entry.is_symlink();
         let Some(place) = placing.place(&path, is_file)? else { continue };
-        // Those made where there are no modes have none.
+        // Archives created on systems without Unix modes have none.
         let mode = entry.unix_mode().filter(|mode| mode & 0o777 != 0);
         let written = if entry.is_dir() {
             tree.directory(&place, mode.unwrap_or(0o755))
@@ -255,7 +257,7 @@ fn unzip(
             let read = entry.by_ref().take(LONGEST_LINK).read_to_end(&mut target);
             read.and_then(|_| tree.symlink(&place, &OsString::from_vec(target)))
         } else {
-            // What it says of its own length may be a lie.
+            // The size that the entry declares is untrusted.
             let data = Limited { data: &mut entry, budget: &mut *budget };
             write(tree, &place, mode.unwrap_or(0o644), data)
         };
@@ -264,19 +266,20 @@ fn unzip(
     Ok(())
 }
 
-/// How many entries a zip archive can have at most, by the length of its directory, as the record at its end has it or points to
-/// (APPNOTE.TXT, 4.3.14 to 4.3.16).
+/// Returns an upper bound on the number of entries in a zip archive. It is derived from the size of
+/// the central directory, read from the end record or its Zip64 variant (APPNOTE.TXT, 4.3.14 to
+/// 4.3.16).
 fn zip_entries(file: &mut File) -> io::Result<u64> {
-    /// The shortest header of an entry.
+    /// Minimum size of a central directory header.
     const HEADER: u64 = 46;
-    /// The record with the longest comment.
+    /// Size of the end record with the longest possible comment.
     const END: u64 = 22 + 0xffff;
     let length = file.seek(SeekFrom::End(0))?;
     file.seek(SeekFrom::Start(length.saturating_sub(END)))?;
     let mut end = Vec::new();
     file.by_ref().take(END).read_to_end(&mut end)?;
     let Some(at) = end.windows(22).rposition(|record| record.starts_with(b"PK\x05\x06")) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "it is no zip archive"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "not a zip archive"));
     };
     let number = |bytes: &[u8]| {
         bytes.iter().rev().fold(0_u64, |number, byte| number << 8 | u64::from(*byte))

@@ -1,9 +1,9 @@
-//! ◆ What the bytes of an artifact must add up to.
+//! Parses and verifies artifact checksums. Pure: no I/O, clock or randomness.
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use sha2::digest::DynDigest;
 
-/// A checksum that somebody stated.
+/// Expected digest of an artifact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Sum {
     kind: Kind,
@@ -26,24 +26,24 @@ const KINDS: [(&str, Kind, usize); 4] = [
 ];
 
 impl Sum {
-    /// Reads `sha256:0a1b…`; without the kind, its length tells that.
+    /// Parses `sha256:0a1b…`. Without a prefix, the digest length determines the algorithm.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (named, hex) = match text.trim().split_once(':') {
             Some((kind, hex)) => (Some(kind), hex),
             None => (None, text.trim()),
         };
         let value = HEX.decode(hex.as_bytes());
-        let value = value.map_err(|_| format!("`{hex}` is not the sum itself, in hexadecimal"))?;
+        let value = value.map_err(|_| format!("`{hex}` is not a hexadecimal digest"))?;
         let found = KINDS.iter().find(|(name, _, length)| {
             named.is_none_or(|kind| kind == *name) && value.len() == *length
         });
         let (_, kind, _) = found.ok_or_else(|| {
-            format!("{} bytes are no {} checksum", value.len(), named.unwrap_or("known"))
+            format!("{} bytes is not the length of a {} checksum", value.len(), named.unwrap_or("known"))
         })?;
         Ok(Self { kind: *kind, value })
     }
 
-    /// Adds up bytes.
+    /// Returns a hasher for this checksum's algorithm.
     pub(super) fn hasher(&self) -> Box<dyn DynDigest + Send> {
         match self.kind {
             Kind::Md5 => Box::new(md5::Md5::default()),
@@ -53,12 +53,12 @@ impl Sum {
         }
     }
 
-    /// What is wrong with bytes that add up to `found`.
+    /// Compares the computed digest with the expected one.
     pub(super) fn compare(&self, found: &[u8]) -> Result<(), String> {
         if found == self.value {
             return Ok(());
         }
-        Err(format!("it adds up to {}, not to {}", HEX.encode(found), HEX.encode(&self.value)))
+        Err(format!("got {}, expected {}", HEX.encode(found), HEX.encode(&self.value)))
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
             let mut hasher = sum.hasher();
             hasher.update(b"abc");
             assert_eq!(sum.compare(&hasher.finalize()), Ok(()));
-            assert!(sum.compare(b"x").unwrap_err().contains("adds up to 78, not"));
+            assert!(sum.compare(b"x").unwrap_err().contains("got 78, expected"));
         }
         for wrong in ["", "sha256:00", "md5:x", "file:https://a/b", "crc:00000000"] {
             Sum::parse(wrong).unwrap_err();

@@ -1,5 +1,7 @@
-//! ◇ Makes files below a directory that tasks can write into, too: every name is resolved there, and neither `..` nor a link leads
-//! out. What it makes has the owner it was given; what is there stays as it is.
+//! Creates files beneath a directory that tasks can also write to.
+//!
+//! Every path is resolved with `openat2`, so neither `..` nor a symlink can escape. New entries get
+//! the configured owner. Existing directories keep their mode.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -13,7 +15,7 @@ use nix::sys::stat::{Mode, fchmod, mkdirat};
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
 use stead_sys::fs::{Owner, explained, open_beneath};
 
-/// A directory that is filled.
+/// Open directory that confines all writes.
 #[derive(Debug)]
 pub(super) struct Tree {
     root: OwnedFd,
@@ -23,7 +25,7 @@ pub(super) struct Tree {
 const DIRECTORY: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
 
 impl Tree {
-    /// Makes `path` below `base` where it is missing.
+    /// Opens `path` beneath `base`, creating it if necessary.
     pub(super) fn open(base: &Path, path: &Path, owner: Option<Owner>) -> io::Result<Self> {
         let base = Self { root: open(base, DIRECTORY, Mode::empty())?, owner };
         let root = base.reach(path)?;
@@ -31,14 +33,14 @@ impl Tree {
         Ok(Self { root, owner })
     }
 
-    /// Makes a directory.
+    /// Creates a directory.
     pub(super) fn directory(&self, path: &Path, mode: u32) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
-        // Whoever fills it needs to reach it.
+        // The owner needs full access to populate it.
         self.make(&parent, name, Mode::from_bits_truncate(mode & 0o777) | Mode::S_IRWXU).map(drop)
     }
 
-    /// Makes a file to be written and then [`Self::finish`]ed, in the place of another one.
+    /// Creates a file, replacing any existing one. Call [`Self::finish`] after writing it.
     pub(super) fn create(&self, path: &Path) -> io::Result<File> {
         let (parent, name) = self.parent(path)?;
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW;
@@ -47,13 +49,14 @@ impl Tree {
         replacing(&parent, name, make).map(File::from)
     }
 
-    /// Gives a file that is written its owner and its mode.
+    /// Sets the owner and mode of a written file.
     pub(super) fn finish(&self, file: &File, mode: u32) -> io::Result<()> {
         own(file, self.owner)?;
         Ok(fchmod(file, Mode::from_bits_truncate(mode & 0o777))?)
     }
 
-    /// Makes a link, wherever it leads: the task can make the same one.
+    /// Creates a symlink. The target is not checked, because the task could create the same symlink
+    /// itself.
     pub(super) fn symlink(&self, path: &Path, target: &OsStr) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         replacing(&parent, name, || symlinkat(target, &parent, name))?;
@@ -62,21 +65,21 @@ impl Tree {
         Ok(fchownat(&parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?)
     }
 
-    /// Gives a file a second name.
+    /// Creates a hard link to `target`.
     pub(super) fn hard_link(&self, path: &Path, target: &Path) -> io::Result<()> {
         let ((from, old), (parent, name)) = (self.parent(target)?, self.parent(path)?);
         replacing(&parent, name, || linkat(&from, old, &parent, name, AtFlags::empty()))
     }
 
-    /// The directory of `path`, made where it is missing, and the name there.
+    /// Opens or creates the parent directory of `path`, and returns it with the file name.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(OwnedFd, &'a OsStr)> {
         let name = path.file_name().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
         Ok((self.reach(path.parent().unwrap_or_else(|| Path::new("")))?, name))
     }
 
-    /// Opens the directory `path`, and makes what is missing on the way.
+    /// Opens the directory `path`, creating missing components.
     fn reach(&self, path: &Path) -> io::Result<OwnedFd> {
-        // Never empty, and never absolute.
+        // Make the path relative and non-empty.
         let path = Path::new(".").join(path.strip_prefix("/").unwrap_or(path));
         match open_beneath(&self.root, &path, DIRECTORY, Mode::empty()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -95,7 +98,7 @@ impl Tree {
         Ok(here)
     }
 
-    /// Makes a directory, unless it is there, and opens it.
+    /// Opens a subdirectory, creating it if necessary.
     fn make(&self, parent: &OwnedFd, name: &OsStr, mode: Mode) -> io::Result<OwnedFd> {
         let is_new = match mkdirat(parent, name, Mode::S_IRWXU) {
             Err(Errno::EEXIST) => false,
@@ -104,7 +107,7 @@ impl Tree {
         let made = openat(parent, name, DIRECTORY | OFlag::O_NOFOLLOW, Mode::empty())?;
         if is_new {
             own(&made, self.owner)?;
-            // Whatever the agent's umask is.
+            // Set the mode explicitly to bypass the agent's umask.
             fchmod(&made, mode)?;
         }
         Ok(made)
@@ -116,7 +119,7 @@ fn own(file: impl AsFd, owner: Option<Owner>) -> io::Result<()> {
     Ok(fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?)
 }
 
-/// Makes something, and once more without what has its name, unless that is a directory.
+/// Runs the operation. If the name exists and is not a directory, unlinks it and retries once.
 fn replacing<T>(
     parent: &OwnedFd,
     name: &OsStr,
@@ -154,7 +157,7 @@ mod tests {
         tree.directory(Path::new("tmp"), 0o700).unwrap();
         let mode = |name: &str| path(name).metadata().unwrap().permissions().mode() & 0o777;
         assert_eq!(mode("tmp"), 0o777);
-        // A link gives way to a file, and what it led to stays.
+        // A file replaces a symlink without touching the symlink's target.
         for name in ["out", "b/c"] {
             tree.finish(&tree.create(Path::new(name)).unwrap(), 0o640).unwrap();
             assert_eq!(mode(name), 0o640);

@@ -1,17 +1,19 @@
-//! ◆ How an artifact is packed, by the end of its name.
+//! Detects the archive format of an artifact from its file extension.
+//! Pure: no I/O, clock or randomness.
 
-/// What is within.
+/// Archive format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     /// A tar archive, compressed or not.
     Tar,
     /// A zip archive.
     Zip,
-    /// One compressed file.
+    /// A single compressed file.
     File,
 }
 
-/// Ends of names. How something is compressed is told by its first bytes, not here.
+/// Known extensions. The compression algorithm is detected from the magic bytes, not from this
+/// table.
 const ENDS: [(&str, Format); 15] = [
     (".tar", Format::Tar),
     (".tar.gz", Format::Tar),
@@ -31,15 +33,15 @@ const ENDS: [(&str, Format); 15] = [
 ];
 
 impl Format {
-    /// How a file of that name is packed; none when it is not.
+    /// Returns the format of a file with this name, or `None` for a plain file.
     pub(super) fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
-        // The first that fits: those of archives stand before those of files.
+        // The first match wins, so `.tar.gz` is listed before `.gz`.
         ENDS.iter().find(|(end, _)| name.ends_with(end)).map(|(_, format)| *format)
     }
 }
 
-/// What a compressed file is called when it is unpacked.
+/// Returns the name of a compressed file without its compression extension.
 pub(super) fn unpacked_name(name: &str) -> &str {
     match name.rsplit_once('.') {
         Some((start, _)) if !start.is_empty() && Format::of(name) == Some(Format::File) => start,

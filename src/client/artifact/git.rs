@@ -1,10 +1,11 @@
-//! ◇ Fetches the files of a repository with the host's git.
+//! Fetches the files of a repository with the host's `git`.
 //!
-//! Nothing of a repository is checked out: what git does then (filters, hooks, links) is what makes strange repositories dangerous.
-//! It is asked for an archive of the files instead, which is unpacked as any other. So there is no `.git` among them, and nothing of
-//! other repositories (submodules).
+//! The repository is never checked out, because filters, hooks and symlinks make checking out an
+//! untrusted repository dangerous. `git archive` exports the files instead, and the result is
+//! unpacked like any other archive. It therefore contains neither `.git` nor submodules.
 //!
-//! It runs as a task of its own, which sees to it that no program of git's and no key is left, also when nobody waits any more.
+//! The fetch runs in its own tokio task, which kills all Git processes and drops the SSH key even
+//! if the caller is cancelled.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -30,7 +31,7 @@ use tokio::sync::oneshot;
 
 use super::Fault;
 
-/// What is fetched, and how.
+/// Repository, revision and credentials to fetch with.
 pub(super) struct Wanted {
     pub url: Url,
     pub reference: Option<String>,
@@ -38,18 +39,18 @@ pub(super) struct Wanted {
     pub headers: BTreeMap<String, String>,
     pub way: Way,
     pub insecure: bool,
-    /// Bytes of the repository, and of its files.
+    /// Size limit for each file of the repository and for the exported archive, in bytes.
     pub most: u64,
 }
 
-/// No more is kept of what git says.
+/// Length of the stderr tail retained for error messages.
 const SAID: usize = 4096;
 
-/// Where the certificates of a Debian are; git takes one file.
+/// Debian's CA bundle. Git accepts only one CA file, so additional CAs are appended to a copy.
 const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-/// Writes an archive of the repository's files into `file`. `scratch` is a directory of the agent's own. Whether it has submodules,
-/// which are left out.
+/// Writes a tar archive of the repository's files to `file`. `scratch` must be private to the
+/// agent. Returns whether the repository has submodules, which are omitted.
 pub(super) async fn fetch(
     wanted: Wanted,
     file: File,
@@ -65,24 +66,24 @@ pub(super) async fn fetch(
             Ok(repository) => repository.fetch(file).await,
             Err(error) => Err(Fault::Keep(error)),
         };
-        // Whoever asked may have given up.
+        // The caller may have been cancelled.
         drop(reply.send(fetched));
         if let Err(error) = blocking(move || remove_tree::remove(&path)).await {
-            tracing::warn!(%error, "a repository that was fetched is not removed");
+            tracing::warn!(%error, "failed to remove temporary Git repository");
         }
     });
-    answer.await.unwrap_or(Err(Fault::Git("it was given up".to_owned())))
+    answer.await.unwrap_or(Err(Fault::Git("fetch was cancelled".to_owned())))
 }
 
-/// A repository of our own.
+/// Temporary bare repository.
 struct Repository {
     path: PathBuf,
-    /// Its configuration, which is in the environment only.
+    /// Git configuration, passed only through the environment.
     settings: Vec<(String, String)>,
     ssh: String,
-    /// What `ssh` reads.
+    /// Keeps the in-memory key file open for `ssh`.
     _key: Option<File>,
-    /// Not to be shown.
+    /// Values to redact from error messages.
     secrets: Vec<String>,
     no_proxy: Option<String>,
     reference: String,
@@ -93,19 +94,20 @@ struct Repository {
 impl Repository {
     fn new(wanted: &Wanted, scratch: &Path, path: PathBuf, stop: Stop) -> io::Result<Self> {
         std::fs::create_dir(&path)?;
-        // What the repository itself says of archives would leave files out and change others.
+        // Override the repository's own export attributes, which would omit or rewrite files.
         std::fs::create_dir(path.join("info"))?;
         std::fs::write(path.join("info/attributes"), "* -export-ignore -export-subst\n")?;
         let key = match &wanted.key {
             Some(key) => Some(in_memory(key)?),
             None => None,
         };
-        // Root's own keys open what the job's owner may not see.
+        // Never fall back to root's SSH keys: they may grant access that the job's submitter lacks.
         let identity = key.as_ref().map_or_else(
             || "none".to_owned(),
             |key| format!("/proc/{}/fd/{}", std::process::id(), key.as_raw_fd()),
         );
-        // The first key that a host shows is believed, and no other later.
+        // Trust on first use: a host's first key is recorded, and a different key is rejected
+        // later.
         let known = scratch.join("known_hosts");
         let ssh = format!(
             "ssh -F none -o BatchMode=yes -o IdentitiesOnly=yes -o 'IdentityFile={identity}' \
@@ -137,7 +139,8 @@ impl Repository {
         let shallow = [&fetch[..], &["--depth=1", "origin", reference]].concat();
         let mut found = "FETCH_HEAD";
         if let Err(error) = self.run(&shallow, &mut nowhere).await {
-            // Old servers give no single commits, and plain files over HTTP have no depth.
+            // Old servers cannot serve a single commit, and the dumb HTTP protocol has no shallow
+            // fetch.
             let is_commit =
                 reference.len() >= 7 && reference.bytes().all(|byte| byte.is_ascii_hexdigit());
             let again = if is_commit {
@@ -155,14 +158,14 @@ impl Repository {
         Ok(self.run(&["cat-file", "-e", &modules], &mut nowhere).await.is_ok())
     }
 
-    /// Runs git, and ends whatever it has started. What it must not show is in its environment, which only root can read: anybody can
-    /// see its arguments.
+    /// Runs Git, then kills its process group. Secrets go in the environment, which only root can
+    /// read, because arguments are visible to all users.
     async fn run(
         &self,
         arguments: &[&str],
         output: &mut (impl tokio::io::AsyncWrite + Unpin),
     ) -> Result<(), Fault> {
-        // The shell limits the files that git writes, in blocks of 512 bytes.
+        // `ulimit -f` limits the size of the files that Git writes, in 512-byte blocks.
         let mut git = command("/bin/sh");
         git.args(["-c", "ulimit -f \"$0\"; exec git --git-dir=. \"$@\""]);
         git.arg((self.most / 512).saturating_add(1).to_string()).args(arguments);
@@ -195,7 +198,7 @@ impl Repository {
         };
         let ended = self.stop.run_until_cancelled(ended).await;
         if let Some(group) = group {
-            // Most often there is nobody left.
+            // The group is usually empty by now.
             let _gone = killpg(group, Signal::SIGKILL);
             let reaped = blocking(move || {
                 reap(group);
@@ -203,10 +206,10 @@ impl Repository {
             });
             drop(reaped.await);
         }
-        ended.unwrap_or_else(|| Err(Fault::Git("it was given up".to_owned())))
+        ended.unwrap_or_else(|| Err(Fault::Git("fetch was cancelled".to_owned())))
     }
 
-    /// The lines that tell what went wrong, without what is secret.
+    /// Returns stderr up to the first `fatal:` line, with secrets redacted.
     fn told(&self, text: &str) -> String {
         let lines: Vec<&str> =
             text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -219,8 +222,8 @@ impl Repository {
     }
 }
 
-/// The URL without the name and password in it, and the header that says them instead: git tells its helpers the URL where anybody
-/// can see it.
+/// Moves the URL's credentials into an `Authorization` header. Git passes the URL to its helpers as
+/// an argument, which is visible to all users.
 fn without_login(url: &Url) -> (Url, Option<String>) {
     let mut bare = url.clone();
     let is_web = matches!(url.scheme(), "http" | "https");
@@ -229,7 +232,7 @@ fn without_login(url: &Url) -> (Url, Option<String>) {
     }
     let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let login = format!("{}:{}", plain(url.username()), plain(url.password().unwrap_or_default()));
-    // Both can be taken away from a URL that had one.
+    // Cannot fail for a URL that had credentials.
     bare.set_username("").and_then(|()| bare.set_password(None)).unwrap_or_default();
     let login = data_encoding::BASE64.encode(login.as_bytes());
     (bare, Some(format!("Authorization: Basic {login}")))
@@ -240,7 +243,7 @@ fn settings(wanted: &Wanted, repository: &Path) -> io::Result<Vec<(String, Strin
     let (url, authorization) = without_login(&wanted.url);
     let mut settings = vec![
         setting("remote.origin.url", url.as_str()),
-        // One that sends next to nothing for a minute is given up.
+        // Abort a transfer that stays below 1 byte/s for a minute.
         setting("http.lowSpeedLimit", "1"),
         setting("http.lowSpeedTime", "60"),
     ];
@@ -265,16 +268,16 @@ fn settings(wanted: &Wanted, repository: &Path) -> io::Result<Vec<(String, Strin
     Ok(settings)
 }
 
-/// A file that is on no disk, and gone when it is closed.
+/// Returns a memfd holding `bytes`, so that they never reach the disk.
 fn in_memory(bytes: &[u8]) -> io::Result<File> {
     let mut file = File::from(memfd_create("key", MFdFlags::MFD_CLOEXEC)?);
-    // Or ssh does not take it.
+    // `ssh` rejects keys that other users can read.
     fchmod(&file, Mode::S_IRUSR)?;
     file.write_all(bytes)?;
     Ok(file)
 }
 
-/// The end of what somebody says: a server may have git say very much.
+/// Reads stderr to the end and returns its tail. A server can make Git print unlimited output.
 async fn last_said(stderr: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
     let (mut said, mut buffer) = (Vec::new(), [0; SAID]);
     let Some(mut stderr) = stderr else { return said };
@@ -285,7 +288,7 @@ async fn last_said(stderr: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
     said
 }
 
-/// Takes away what is left of the processes of a group. Those whose parents were killed are the agent's.
+/// Reaps the remaining processes of a group. Orphans have been reparented to the agent.
 fn reap(group: Pid) {
     while waitid(Id::PGid(group), WaitPidFlag::WEXITED).is_ok() {}
 }

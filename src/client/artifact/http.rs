@@ -1,4 +1,4 @@
-//! ◇ Fetches a file over HTTP.
+//! Downloads an artifact over HTTP or HTTPS.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt as _;
 use super::Fault;
 use super::checksum::Sum;
 
-/// Writes what is at `url` into `file`, and holds it against `sum`.
+/// Streams `url` into `file` and verifies the checksum, if there is one.
 pub(super) async fn download(
     client: &Client,
     url: Url,

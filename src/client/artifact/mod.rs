@@ -1,12 +1,12 @@
-//! ◇ Files and archives that a task finds when it starts, fetched from where its job says.
+//! Downloads and unpacks the artifacts of a task before it starts. Called by the task runner.
 //!
 //! ```text
-//!  source ◆ ──▶ http ◇ │ git ◇ ──▶ a file that nobody else finds ──▶ archive ◇ ──▶ tree ◇: the task's directory
-//!   format ◆      sum ◆
+//! source ──▶ http or git ──▶ unnamed temporary file ──▶ archive ──▶ confined_dir (task directory)
 //! ```
 //!
-//! What is fetched comes from strangers, and tasks can write where it goes: nothing of it is run, nothing is led out of the
-//! directory by a name or a link, and all of it has limits.
+//! Downloads are untrusted, and tasks can write to the destination. Therefore nothing in an
+//! artifact is executed, no path or symlink can escape the destination, and size, file count and
+//! duration are limited.
 
 mod archive;
 mod checksum;
@@ -39,42 +39,42 @@ use self::archive::{Budget, Limited};
 use self::confined_dir::Tree;
 use self::source::{Getter, Source};
 
-/// What an artifact may at most be, and take.
+/// Size and time limits for one artifact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes that are fetched.
+    /// Maximum download size, in bytes.
     pub fetched: u64,
-    /// Bytes when they are unpacked.
+    /// Maximum unpacked size, in bytes.
     pub unpacked: u64,
-    /// Files and directories of an archive.
+    /// Maximum number of files and directories in an archive.
     pub files: u64,
-    /// How long it may take.
+    /// Timeout for downloading and unpacking.
     pub patience: Duration,
 }
 
 impl Default for Limits {
-    /// Nomad's, but for the files: with its 4,096 many a program does not fit.
+    /// Nomad's defaults, except for the file count: many programs exceed Nomad's limit of 4,096.
     fn default() -> Self {
         let size = 100_000_000_000;
         Self { fetched: size, unpacked: size, files: 1_000_000, patience: Duration::from_mins(30) }
     }
 }
 
-/// So much of a disk is left for those who need it more.
+/// Disk space that artifacts must leave free.
 const KEPT: u64 = 256 << 20;
 
-/// Where an artifact goes.
+/// Destination of an artifact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// A directory that tasks can write into.
+    /// Directory that confines all writes. Tasks can write to it too.
     pub base: PathBuf,
-    /// Below it; ends in `/` when it is surely a directory.
+    /// Path relative to `base`. A trailing `/` forces a directory.
     pub path: PathBuf,
-    /// Whose it is; none for root's.
+    /// Owner of the created files, or `None` for root.
     pub owner: Option<Owner>,
 }
 
-/// An artifact that a task does not get.
+/// Failure to download or unpack an artifact.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to download artifact {shown:?}")]
 pub struct ArtifactError {
@@ -83,32 +83,32 @@ pub struct ArtifactError {
     why: Fault,
 }
 
-/// Why not.
+/// Cause of an [`ArtifactError`].
 #[derive(Debug, thiserror::Error)]
 enum Fault {
     #[error(transparent)]
     Source(#[from] SourceError),
-    #[error("`{0}` is no HTTP header, or its value is none")]
+    #[error("invalid name or value in HTTP header `{0}`")]
     Header(String),
     #[error(transparent)]
     Way(#[from] WayError),
     #[error(transparent)]
     Fetch(FetchError),
-    #[error("it is not there within {} s; client {{ artifact }} gives it more", .0.as_secs())]
+    #[error("timed out after {} s; hint: raise the timeout in client {{ artifact }}", .0.as_secs())]
     Late(Duration),
-    #[error("it is longer than {0} bytes; client {{ artifact {{ http_max_size }} }} allows more")]
+    #[error("download exceeds {0} bytes; hint: raise client {{ artifact {{ http_max_size }} }}")]
     TooLong(u64),
-    #[error("the node's disk is all but full")]
+    #[error("not enough free disk space on the node")]
     Full,
-    #[error("it is not what the job expects: {0}")]
+    #[error("checksum mismatch: {0}")]
     Sum(String),
     #[error("`git` is not installed on this node")]
     NoGit,
     #[error("git: {0}")]
     Git(String),
-    #[error("the agent's own directory")]
+    #[error("failed to use the agent's download directory")]
     Keep(#[source] io::Error),
-    #[error("the destination")]
+    #[error("failed to write to the destination")]
     Write(#[source] io::Error),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
@@ -126,7 +126,7 @@ impl From<FetchError> for Fault {
 }
 
 impl ArtifactError {
-    /// Invalid when the job itself is wrong; anything else may pass.
+    /// Returns `Invalid` if the job specification is at fault. All other errors may be transient.
     pub fn kind(&self) -> Kind {
         match self.why {
             Fault::Source(_) | Fault::Header(_) => Kind::Invalid,
@@ -135,23 +135,23 @@ impl ArtifactError {
     }
 }
 
-/// Something that a task does not find in what it got.
+/// Warning that part of an artifact was omitted.
 pub type Note = &'static str;
 
-/// Fetches artifacts for the tasks of a node.
+/// Downloads artifacts for all tasks of a node.
 #[derive(Debug)]
 pub struct Artifacts {
     limits: Limits,
     way: Way,
-    /// The agent's own.
+    /// Directory for downloads in progress. Only the agent can write to it.
     scratch: PathBuf,
     tasks: Tasks,
-    /// Made when there is something to fetch.
+    /// HTTP clients with and without certificate verification, created on first use.
     certified: OnceCell<Client>,
     anybody: OnceCell<Client>,
 }
 
-/// Tells a thread that nobody waits for it when this is dropped.
+/// Sets the cancellation flag of a blocking thread when dropped.
 struct Waiting(Arc<AtomicBool>);
 
 impl Drop for Waiting {
@@ -161,7 +161,8 @@ impl Drop for Waiting {
 }
 
 impl Artifacts {
-    /// Keeps what is on its way in `scratch`, where nobody else may write. Repositories that an agent that was killed left there go.
+    /// Creates a fetcher that stores downloads in `scratch`, which must be writable only by the
+    /// agent. Removes any Git repositories that a killed agent left there.
     pub fn new(limits: Limits, way: Way, scratch: PathBuf, tasks: Tasks) -> io::Result<Self> {
         std::fs::create_dir_all(&scratch)?;
         for entry in std::fs::read_dir(&scratch)? {
@@ -174,7 +175,8 @@ impl Artifacts {
         Ok(Self { limits, way, scratch, tasks, certified, anybody })
     }
 
-    /// Brings an artifact to its place, and says what of it is left out. What it says is filled in already.
+    /// Downloads and unpacks an artifact whose fields are already interpolated. Returns a warning
+    /// if part of it was omitted.
     pub async fn fetch(
         &self,
         artifact: &TaskArtifact,
@@ -231,7 +233,7 @@ impl Artifacts {
             put(file, &source, name.as_deref(), budget, &tree)
         });
         written.await.map_err(|error| Fault::Write(io::Error::other(error)))??;
-        Ok(lacks_modules.then_some("its submodules are other repositories, and left out"))
+        Ok(lacks_modules.then_some("Git submodules were not fetched"))
     }
 
     async fn client(&self, is_insecure: bool) -> Result<&Client, WayError> {
@@ -244,12 +246,12 @@ impl Artifacts {
     }
 }
 
-/// Bytes that artifacts may take of the disk where `path` is.
+/// Returns the bytes available to artifacts on the filesystem of `path`.
 fn spare(path: &Path) -> u64 {
     room(path).unwrap_or(u64::MAX).saturating_sub(KEPT)
 }
 
-/// Writes what was fetched where it belongs.
+/// Unpacks or copies the downloaded file into the destination.
 fn put(
     mut file: File,
     source: &Source,
@@ -263,6 +265,7 @@ fn put(
     }
     io::Seek::rewind(&mut file).map_err(Fault::Keep)?;
     let data = Limited { data: file, budget: &mut budget };
-    // Nomad makes a task's command executable when it starts it. Whether this is one nobody knows yet.
+    // Nomad makes a task's command executable when it starts the task. It is not yet known whether
+    // this file is the command, so every plain file is executable.
     archive::write(tree, Path::new(only.unwrap_or_default()), 0o755, data).map_err(Fault::Write)
 }

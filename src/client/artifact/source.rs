@@ -1,5 +1,6 @@
-//! ◆ Where an artifact comes from, taken out of the words of go-getter, which Nomad uses:
-//! `[getter::]address[//part][?option=value&…]`, with further options beside it.
+//! Parses artifact sources in the syntax of go-getter, which Nomad uses:
+//! `[getter::]address[//subdir][?option=value&…]`, plus the job's `options` block.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -11,64 +12,64 @@ use reqwest::Url;
 use super::checksum::Sum;
 use super::format::{Format, unpacked_name};
 
-/// An artifact's source. It may hold passwords: what people may see is [`shown`].
+/// Parsed artifact source. It may contain credentials, so messages must use [`redact`].
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Source {
     pub url: Url,
     pub getter: Getter,
-    /// The part of the archive or repository that is wanted, name by name; `*` stands for any letters.
+    /// Path components of the subdirectory to extract. Each may contain `*` wildcards.
     pub part: Vec<String>,
-    /// What a file is called when nothing else says so.
+    /// Default file name, from the `filename` option or the URL.
     pub name: Option<String>,
-    /// How it is packed; none for a file that is taken as it is.
+    /// Archive format, or `None` for a file that is not unpacked.
     pub format: Option<Format>,
     pub sum: Option<Sum>,
 }
 
-/// Who fetches it.
+/// Download protocol.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Getter {
     Http,
     Git {
-        /// A branch, tag or commit; none for the repository's own choice.
+        /// Branch, tag or commit, or `None` for the default branch.
         reference: Option<String>,
-        /// A private key, for SSH.
+        /// SSH private key.
         key: Option<Vec<u8>>,
     },
 }
 
-/// Why a source means nothing here.
+/// Invalid or unsupported artifact source.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
-    /// No scheme.
-    #[error("it names no way to fetch it: write `https://…` or `git::…`")]
+    /// The source has no scheme.
+    #[error("source has no scheme: expected `https://…` or `git::…`")]
     Scheme,
-    /// No URL.
+    /// The URL is malformed.
     #[error("{0}")]
     Url(String),
-    /// A getter of Nomad's that is not here.
-    #[error("nothing is fetched by `{0}` here; `http`, `https` and `git` work")]
+    /// The getter is not supported.
+    #[error("unsupported getter `{0}`: expected `http`, `https` or `git`")]
     Getter(String),
-    /// An option that cannot be read.
-    #[error("option `{name}`: {reason}")]
+    /// An option has an invalid value.
+    #[error("invalid option `{name}`: {reason}")]
     Option {
-        /// Which.
+        /// Name of the option.
         name: &'static str,
-        /// Why not.
+        /// Problem with its value.
         reason: String,
     },
-    /// A file where there are to be several.
-    #[error("mode `dir` takes an archive or a repository, and this is a file")]
+    /// Mode `dir` was used with a single file.
+    #[error("mode `dir` expects an archive or a repository, but the source is a single file")]
     NoDirectory,
-    /// A file without a name.
-    #[error("its URL does not name a file; say its name in options {{ filename }}")]
+    /// No file name can be derived.
+    #[error("URL has no file name; hint: set options {{ filename }}")]
     NoName,
-    /// A checksum of what has none.
-    #[error("a repository has no checksum; name a commit in options {{ ref }}")]
+    /// A checksum was given for a Git repository.
+    #[error("checksums are not supported for Git repositories; hint: pin a commit with options {{ ref }}")]
     NoSum,
 }
 
-/// What may be shown of a source: no password, and no option, which may be one.
+/// Returns the source without its credentials and query string, which may contain secrets.
 pub(super) fn shown(source: &str) -> String {
     let source = source.split('?').next().unwrap_or_default();
     let Some((scheme, rest)) = source.split_once("://") else { return source.to_owned() };
@@ -78,7 +79,7 @@ pub(super) fn shown(source: &str) -> String {
 }
 
 impl Source {
-    /// Reads what a job says.
+    /// Parses the `source` and `options` of an `artifact` block.
     pub(super) fn parse(
         text: &str,
         options: &BTreeMap<String, String>,
@@ -114,7 +115,7 @@ impl Source {
         let own = ["archive", "checksum", "filename"];
         let is_own = |name: &String| own.contains(&name.as_str());
         if asked.iter().any(|(name, _)| is_own(name)) || !options.keys().all(is_own) {
-            // Only then: writing a query anew can break what it was signed with.
+            // Rewrite the query only when necessary: re-encoding can invalidate a signed URL.
             url.set_query(None);
             let others = all.iter().filter(|(name, _)| !own.contains(name));
             for (name, value) in others {
@@ -128,7 +129,7 @@ impl Source {
             "false" | "0" | "f" | "F" | "FALSE" | "False" => None,
             "" | "true" | "1" | "t" | "T" | "TRUE" | "True" => Format::of(&last),
             named => Some(Format::of(&format!(".{named}")).ok_or_else(|| {
-                let reason = format!("`{named}` is no archive that can be unpacked");
+                let reason = format!("unsupported archive format `{named}`");
                 SourceError::Option { name: "archive", reason }
             })?),
         };
@@ -137,11 +138,11 @@ impl Source {
     }
 }
 
-/// The directory that an artifact goes to, and what it is called there if it is one file.
+/// Destination directory, and the file name if the artifact is a single file.
 pub(super) type Place = (PathBuf, Option<OsString>);
 
 impl Source {
-    /// Where it goes when the job names `destination`, in Nomad's `mode`.
+    /// Resolves the job's `destination` according to Nomad's artifact `mode`.
     pub(super) fn place(&self, mode: &str, destination: &Path) -> Result<Place, SourceError> {
         let is_file = matches!(self.format, None | Some(Format::File));
         let name = || match (self.name.as_deref(), self.format) {
@@ -178,10 +179,10 @@ fn forced(text: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// Hosts whose repositories have a short name, as go-getter knows them.
+/// Hosts for which go-getter accepts the shorthand `host/owner/name`.
 const HOSTS: [&str; 3] = ["github.com", "gitlab.com", "bitbucket.org"];
 
-/// The whole address of something that may be written short, and whether that is the name of a repository.
+/// Expands a shorthand address. Returns whether it denotes a Git repository, and the full URL.
 fn complete(text: &str) -> Result<(bool, String), SourceError> {
     if text.contains("://") {
         return Ok((false, text.to_owned()));
@@ -196,7 +197,7 @@ fn complete(text: &str) -> Result<(bool, String), SourceError> {
         let inner = inner.unwrap_or_default();
         return Ok((true, format!("https://{host}/{owner}/{name}.git{inner}{query}")));
     }
-    // As scp(1) writes it.
+    // scp(1) syntax.
     match text.split_once(':') {
         Some((host, path)) if host.contains('@') && !host.contains('/') => {
             Ok((true, format!("ssh://{host}/{path}")))
@@ -205,7 +206,7 @@ fn complete(text: &str) -> Result<(bool, String), SourceError> {
     }
 }
 
-/// The address, and what it names within what is there.
+/// Splits a source at `//` into the address and the subdirectory components.
 fn split_part(text: &str) -> (String, Vec<String>) {
     let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
     let start = path.find("://").map_or(0, |at| at + 3);
@@ -217,17 +218,17 @@ fn split_part(text: &str) -> (String, Vec<String>) {
 fn git(options: &BTreeMap<&str, &str>) -> Result<Getter, SourceError> {
     let reference = options.get("ref").copied().filter(|reference| !reference.is_empty());
     if reference.is_some_and(|reference| reference.starts_with('-')) {
-        let reason = "it begins with `-`".to_owned();
+        let reason = "must not start with `-`".to_owned();
         return Err(SourceError::Option { name: "ref", reason });
     }
     let key = options.get("sshkey").copied().map(|key| {
-        // go-getter: in base64, in the alphabet of URLs or the other one.
+        // go-getter accepts both the standard and the URL-safe base64 alphabet.
         let key = key.trim().replace('-', "+").replace('_', "/");
         data_encoding::BASE64.decode(key.as_bytes())
     });
     let key = key.transpose().map_err(|error| SourceError::Option {
         name: "sshkey",
-        reason: format!("it is not in base64: {error}"),
+        reason: format!("not valid base64: {error}"),
     })?;
     Ok(Getter::Git { reference: reference.map(str::to_owned), key })
 }
@@ -307,12 +308,12 @@ mod tests {
     #[test]
     fn what_cannot_be_fetched_is_refused() {
         for (text, told) in [
-            ("local.txt", "no way to fetch it"),
-            ("file:///etc/shadow", "by `file`"),
-            ("s3::https://s3.amazonaws.com/a/b", "by `s3`"),
-            ("git::https://a/b?ref=--upload-pack=x", "`ref`: it begins"),
+            ("local.txt", "has no scheme"),
+            ("file:///etc/shadow", "getter `file`"),
+            ("s3::https://s3.amazonaws.com/a/b", "getter `s3`"),
+            ("git::https://a/b?ref=--upload-pack=x", "`ref`: must not start"),
             ("https://a/b?checksum=sha256:00", "`checksum`"),
-            ("https://a/b?archive=rar", "`rar` is no archive"),
+            ("https://a/b?archive=rar", "archive format `rar`"),
             ("https://", "host"),
         ] {
             let error = parse(text).err().unwrap_or_else(|| panic!("{text}")).to_string();

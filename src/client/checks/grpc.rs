@@ -1,4 +1,4 @@
-//! ◇ gRPC's health protocol (`grpc.health.v1.Health/Check`): one small message each way.
+//! Minimal client for the gRPC health protocol (`grpc.health.v1.Health/Check`).
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, Method, Request};
@@ -10,7 +10,7 @@ use stead_sys::error;
 use super::probe::{GrpcProbe, Outcome, connect, driven};
 use super::tls::Trust;
 
-/// An answer is a few bytes.
+/// A valid response is only a few bytes.
 const LONGEST: usize = 4 * 1024;
 
 pub(super) async fn ask(probe: &GrpcProbe, trust: &Trust) -> Result<Outcome, String> {
@@ -39,7 +39,7 @@ pub(super) async fn ask(probe: &GrpcProbe, trust: &Trust) -> Result<Outcome, Str
     driven(connection, answered).await
 }
 
-/// `HealthCheckRequest { service = 1 }`, framed: not compressed, its length, the message.
+/// Encodes `HealthCheckRequest { service = 1 }` as an uncompressed, length-prefixed message.
 fn question(service: &str) -> Bytes {
     let mut message = BytesMut::new();
     if !service.is_empty() {
@@ -59,7 +59,7 @@ fn question(service: &str) -> Bytes {
     framed.freeze()
 }
 
-/// The status of the call is in the trailers, or in the head of an answer without a body.
+/// Interprets a response. `grpc-status` is in the trailers, or in the headers if there is no body.
 fn judge(head: &HeaderMap, trailers: &HeaderMap, body: &[u8]) -> Outcome {
     let field = |name: &str| {
         let value = trailers.get(name).or_else(|| head.get(name));
@@ -69,7 +69,7 @@ fn judge(head: &HeaderMap, trailers: &HeaderMap, body: &[u8]) -> Outcome {
         "0" => {}
         code => return Outcome::bad(format!("grpc-status {code}: {}", field("grpc-message"))),
     }
-    // `HealthCheckResponse { status = 1 }`; UNKNOWN, which is 0, is left out.
+    // `HealthCheckResponse { status = 1 }`. The default value `UNKNOWN` (0) is not encoded.
     match body.get(5..) {
         Some([0x08, 1, ..]) => Outcome { well: true, code: 0, output: "grpc ok".to_owned() },
         Some([0x08, 2, ..]) => Outcome::bad("NOT_SERVING"),

@@ -1,12 +1,12 @@
-//! ◇ Service checks: is what runs also well?
+//! Service health checks.
 //!
-//! - [`verdict`] (◆): the life of one check. It is told the time and how its questions went, and says when to ask again,
-//!   what is known now, and when a task should be started again.
-//! - [`probe`] (◇): asks once: over TCP, HTTP or gRPC. A script runs in its task, which this room does not know: the
-//!   client runs it and tells how it went.
+//! - `state` is the pure state machine of one check. It schedules probes, tracks the status and
+//!   requests restarts.
+//! - `probe` runs one TCP, HTTP or gRPC probe. Script checks execute inside their task, so the
+//!   client runs them and reports the outcome.
 //!
-//! Nobody waits here between two questions, so checks cost nothing until the next is due. The client's allocation
-//! runner owns them; what they say decides a deployment's health and whether others are sent to a service.
+//! There is no task per check, so a check costs nothing until it is due. The allocation runner owns
+//! the checks. Their results determine deployment health and whether a service is discoverable.
 
 mod grpc;
 pub mod probe;

@@ -1,4 +1,4 @@
-//! ◇ Asking once whether something is well.
+//! Runs one TCP, HTTP or gRPC health probe.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use tokio::net::TcpStream;
 use super::grpc;
 use super::tls::{Tls, Trust};
 
-/// So much of an answer is kept for people.
+/// Maximum length of the response body recorded as check output.
 const KEPT: usize = 3 * 1024;
 
-/// What is asked.
+/// Type and target of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
-    /// Does somebody listen at `host:port`?
+    /// Passes if `host:port` accepts a connection.
     Tcp(String),
-    /// Is the answer to a request no error?
+    /// Passes if the response status is not 4xx or 5xx.
     Http(HttpProbe),
-    /// Does it say `SERVING`?
+    /// Passes if the server reports `SERVING`.
     Grpc(GrpcProbe),
 }
 
@@ -34,59 +34,59 @@ pub enum Probe {
 pub struct HttpProbe {
     /// `host:port`.
     pub address: String,
-    /// For `https`.
+    /// TLS settings, for `https`.
     pub tls: Option<Tls>,
-    /// `GET`, mostly.
+    /// Request method.
     pub method: String,
-    /// With its query.
+    /// Path and query string.
     pub path: String,
-    /// Names and values.
+    /// Header names and values.
     pub headers: Vec<(String, String)>,
-    /// What is sent.
+    /// Request body.
     pub body: String,
 }
 
-/// A question of gRPC's health protocol.
+/// A request of the gRPC health protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrpcProbe {
     /// `host:port`.
     pub address: String,
-    /// When it is spoken over TLS.
+    /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
-    /// The service that is asked for; empty for the whole server.
+    /// Service to check. Empty checks the whole server.
     pub service: String,
 }
 
-/// How it went.
+/// Result of one probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Whether all is well.
+    /// Whether the probe passed.
     pub well: bool,
-    /// The status of an HTTP answer, the exit code of a script; 0 for others.
+    /// HTTP status or script exit code. 0 for other probes.
     pub code: u16,
-    /// For people.
+    /// Human-readable output.
     pub output: String,
 }
 
 impl Outcome {
-    /// It went badly, and why.
+    /// Returns a failed outcome with the given output.
     pub fn bad(output: impl Into<String>) -> Self {
         Self { well: false, code: 0, output: output.into() }
     }
 }
 
-/// What connections are made over.
+/// A plain or TLS stream.
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// Asks. Somebody who does not answer in time is not well.
+/// Runs a probe. A timeout counts as a failure.
 pub async fn ask(probe: &Probe, timeout: Duration, trust: &Trust) -> Outcome {
     let asked = async {
         match probe {
             Probe::Tcp(address) => connect(address, None, trust).await.map(|_| Outcome {
                 well: true,
                 code: 0,
-                // Nomad: scripts look for these words.
+                // Nomad's exact text, which scripts match.
                 output: "nomad: tcp ok".to_owned(),
             }),
             Probe::Http(probe) => http(probe, trust).await,
@@ -96,11 +96,11 @@ pub async fn ask(probe: &Probe, timeout: Duration, trust: &Trust) -> Outcome {
     match tokio::time::timeout(timeout, asked).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(reason)) => Outcome::bad(reason),
-        Err(_) => Outcome::bad(format!("no answer within {} ms", timeout.as_millis())),
+        Err(_) => Outcome::bad(format!("timed out after {} ms", timeout.as_millis())),
     }
 }
 
-/// A connection to `address`, secured when `tls` says so.
+/// Connects to `address`, over TLS if `tls` is set.
 pub(super) async fn connect(
     address: &str,
     tls: Option<&Tls>,
@@ -151,25 +151,25 @@ async fn http(probe: &HttpProbe, trust: &Trust) -> Result<Outcome, String> {
     driven(connection, answered).await
 }
 
-/// What `answered` gives, while the connection that it needs is driven.
+/// Drives `connection` until `exchange` completes, and returns the result of `exchange`.
 pub(super) async fn driven<T>(
     connection: impl Future<Output = Result<(), hyper::Error>>,
     answered: impl Future<Output = T>,
 ) -> T {
     let connection = async {
-        // Why it ended is told to the one who waits for an answer.
+        // Connection errors also surface in the pending request.
         drop(connection.await);
         std::future::pending::<T>().await
     };
     tokio::select! {
         biased;
         answer = answered => answer,
-        // Never completes. Dropping it closes the connection, which is of no more use.
+        // Never completes. Dropping it closes the connection.
         never = connection => never,
     }
 }
 
-/// The first kilobytes of a body, as far as they come.
+/// Reads the first [`MAX_OUTPUT_BYTES`] of a body, ignoring read errors.
 async fn beginning(mut body: Incoming) -> String {
     let mut bytes = Vec::new();
     while let Some(Ok(frame)) = body.frame().await {
@@ -191,7 +191,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(5);
 
-    /// A server that answers one connection with `answer`, and gives what it was sent.
+    /// Serves one connection with a canned response. The future returns the request.
     async fn server(answer: &'static str) -> (String, impl Future<Output = String>) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -230,10 +230,10 @@ mod tests {
     #[tokio::test]
     async fn an_error_is_told_with_what_came() {
         let (address, served) =
-            server("HTTP/1.1 503 Busy\r\nContent-Length: 7\r\n\r\nno room").await;
+            server("HTTP/1.1 503 Busy\r\nContent-Length: 7\r\n\r\nno disk").await;
         let (probe, trust) = (Probe::Http(get(&address)), Trust::default());
         let (outcome, _) = tokio::join!(ask(&probe, LIMIT, &trust), served);
-        assert_eq!(outcome, Outcome { well: false, code: 503, output: "no room".into() });
+        assert_eq!(outcome, Outcome { well: false, code: 503, output: "no disk".into() });
     }
 
     #[tokio::test]
@@ -252,6 +252,6 @@ mod tests {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let probe = get(&listener.local_addr().unwrap().to_string());
         let outcome = ask(&Probe::Http(probe), Duration::from_millis(20), &Trust::default()).await;
-        assert_eq!(outcome, Outcome::bad("no answer within 20 ms"));
+        assert_eq!(outcome, Outcome::bad("timed out after 20 ms"));
     }
 }

@@ -1,75 +1,78 @@
-//! ◆ The life of one check: when it is asked, and what is known from the answers.
+//! State machine of one health check: schedules probes and derives the status from their results.
 //!
 //! ```text
-//!           Begin                 Went                 Tick
-//!  Resting ───────▶ Asking ───────────────▶ Waiting ─────────▶ Asking
-//!     ▲                │                       │
-//!     └────────────────┴───────── End ─────────┘
+//!         Begin               Went                 Tick
+//!  Idle ─────────▶ Probing ─────────▶ Waiting ─────────▶ Probing
+//!   ▲                 │                  │
+//!   └─────────────────┴────── End ───────┘
 //!
-//!  Pending ── enough good answers in a row ──▶ Success ◀────▶ Failure
+//!  Pending ── enough consecutive passes ──▶ Success ◀────▶ Failure
 //! ```
 //!
-//! What has just started needs a moment until it answers, and nobody should wait a whole interval to learn that it
-//! does. So within the first interval bad answers are no failures, and the next question follows soon.
+//! A task needs some time to start serving, and waiting a full interval to notice would slow down
+//! deployments. During the first interval, failed probes therefore do not count and are retried
+//! with a short backoff.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use stead_model::{CheckStatus, Nanos, Steady};
 
-/// The wait after the first bad answer of something that has just started. Each further one is twice as long.
+/// Delay after the first failed probe during start-up. Doubles after each failure.
 const SOON: Nanos = Nanos::from_millis(50);
 
-/// What the job says about a check.
+/// Settings from the job's `check` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Terms {
-    /// The wait between two questions.
+    /// Delay between probes.
     pub interval: Nanos,
-    /// So many good answers in a row make a success.
+    /// Consecutive passes needed for `Success`.
     pub good: i64,
-    /// So many bad answers in a row make a failure.
+    /// Consecutive failures needed for `Failure`.
     pub bad: i64,
-    /// What is assumed before the first answer.
+    /// Status before the first result.
     pub initial: CheckStatus,
-    /// When bad answers start the task again.
+    /// The `check_restart` block, if any.
     pub restart: Option<Patience>,
 }
 
-/// How long a task that answers badly is left alone.
+/// Condition under which a failing check restarts its task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// So many bad answers in a row.
+    /// Number of consecutive failures. 0 disables restarts.
     pub limit: i64,
-    /// For so long after its start they are not counted.
+    /// Period after the task starts in which failures are not counted.
     pub grace: Nanos,
 }
 
-/// What can happen.
+/// Input of [`Check::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// What it looks at runs.
+    /// The checked task has started.
     Begin,
-    /// A question was answered.
+    /// A probe finished.
     Went {
-        /// Which.
+        /// Sequence number from the action that started the probe.
         round: u64,
-        /// Whether the answer was a good one.
+        /// Whether the probe passed.
         well: bool,
     },
-    /// Time has passed.
+    /// The timer fired.
     Tick,
-    /// What it looks at does not run any more.
+    /// The checked task has stopped.
     End,
 }
 
-/// What is to be done.
+/// Output of [`Check::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Ask; answered by `Went`.
+    /// Run a probe and report its result as [`Event::Went`].
     Ask {
-        /// Tells the answer from those of earlier questions.
+        /// Sequence number, used to discard the results of earlier probes.
         round: u64,
     },
     /// Send `Tick` at this time.
     WakeAt(Steady),
-    /// Start the task again.
+    /// Restart the task.
     Restart,
 }
 
@@ -80,30 +83,30 @@ enum Stage {
     Waiting { until: Steady },
 }
 
-/// One check.
+/// State of one check.
 #[derive(Debug, Clone)]
 pub struct Check {
     terms: Terms,
     stage: Stage,
     status: CheckStatus,
-    /// When answers first showed it; none while it is only assumed.
+    /// Time when probes first confirmed `status`. `None` while the status is only assumed.
     since: Option<Steady>,
-    /// What was known of the service before this check.
+    /// Status inherited from a previous agent or a replaced check.
     known: Option<CheckStatus>,
-    /// Whether there was a good answer since the beginning.
+    /// Whether a probe has passed, or a status was inherited, since `Begin`.
     proven: bool,
     began: Steady,
     soon: Nanos,
     round: u64,
     good: i64,
     bad: i64,
-    /// Bad answers that count for a restart.
+    /// Consecutive failures that count towards a restart.
     strikes: i64,
 }
 
 impl Check {
-    /// A check that has not begun. `known` is assumed until it answers: what an earlier agent found, or checks that this
-    /// one takes the place of.
+    /// Creates an idle check. `inherited` is the status until the first result. It comes from the
+    /// previous agent, or from the checks that this one replaces.
     pub fn new(terms: Terms, known: Option<CheckStatus>) -> Self {
         Self {
             terms,
@@ -121,23 +124,23 @@ impl Check {
         }
     }
 
-    /// The same, for one that takes the place of `old`, to which an answer may still be on its way.
+    /// Continues the sequence numbers of `old`, so that its probe in flight is discarded.
     #[must_use]
     pub fn in_place_of(self, old: &Self) -> Self {
         Self { round: old.round, ..self }
     }
 
-    /// What is known.
+    /// Returns the current status.
     pub fn status(&self) -> CheckStatus {
         self.status
     }
 
-    /// Since when answers say that all is well, if they do.
+    /// Returns the time since which probes have been passing.
     pub fn well_since(&self) -> Option<Steady> {
         self.since.filter(|_| self.status == CheckStatus::Success)
     }
 
-    /// What follows from `event`.
+    /// Applies `event` and returns the actions to perform.
     pub fn step(&mut self, event: Event, now: Steady) -> Vec<Action> {
         match (event, self.stage) {
             (Event::Begin, Stage::Resting) => self.begin(now),
@@ -235,7 +238,7 @@ mod tests {
         Terms { interval: SECOND, good: 0, bad: 0, initial, restart: None }
     }
 
-    /// A check at work, and the time.
+    /// A check with a simulated clock.
     struct World {
         check: Check,
         now: Steady,
@@ -250,7 +253,7 @@ mod tests {
             world
         }
 
-        /// Answers the question and goes on to the next; how many milliseconds that took.
+        /// Completes the current probe and advances to the next. Returns the delay in milliseconds.
         fn answer(&mut self, well: bool) -> i64 {
             let round = self.check.round;
             let actions = self.check.step(Event::Went { round, well }, self.now);
@@ -312,7 +315,7 @@ mod tests {
             world.answer(false);
             after += 1;
         }
-        // At 1 s and 2 s it is left alone.
+        // The failures at 1 s and 2 s are within the grace period.
         assert_eq!(after, 4);
     }
 

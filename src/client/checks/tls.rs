@@ -1,4 +1,4 @@
-//! ◇ TLS of checks: whose certificates are good enough.
+//! TLS connections and certificate verification for health checks.
 
 use std::sync::Arc;
 
@@ -14,18 +14,18 @@ use tokio_rustls::TlsConnector;
 
 use super::probe::Duplex;
 
-/// How a connection is secured.
+/// TLS settings of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tls {
-    /// Whether anybody's certificate will do.
+    /// Whether to accept any certificate.
     pub skip_verify: bool,
-    /// The name that the certificate must have; empty for that of the address.
+    /// Server name to verify. Empty uses the host of the address.
     pub name: String,
-    /// The protocol that is spoken inside.
+    /// ALPN protocol.
     pub protocol: &'static str,
 }
 
-/// The authorities of this machine. They are read once, when they are first needed. Clones share them.
+/// The host's trusted CA certificates, loaded on first use. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
 pub struct Trust {
     authorities: Arc<OnceCell<Arc<dyn ServerCertVerifier>>>,
@@ -65,7 +65,7 @@ impl Trust {
     ) -> Result<Arc<dyn ServerCertVerifier>, String> {
         let read = || async {
             let provider = Arc::clone(provider);
-            // Reads files for about a tenth of a second.
+            // Loading the certificates blocks for about 100 ms.
             let read = tokio::task::spawn_blocking(move || Verifier::new(provider)).await;
             let verifier = read.map_err(|error| error.to_string())?;
             let verifier = verifier.map_err(|error| error.to_string())?;

@@ -1,11 +1,11 @@
-//! ◆ The instances of a service that others may be sent to.
+//! Selects the service instances that may receive traffic. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_model::{Allocation, CheckStatus, ClientStatus, ServiceRegistration};
 
-/// What of `allocs` may be used: everything they offer whose checks pass, unless their node is not heard of.
+/// Returns the registrations whose checks pass, except those on disconnected nodes.
 fn usable<'a>(
     allocs: impl IntoIterator<Item = &'a Arc<Allocation>>,
 ) -> impl Iterator<Item = ServiceRegistration> {
@@ -16,7 +16,7 @@ fn usable<'a>(
         .filter(|service| service.status == CheckStatus::Success)
 }
 
-/// The instances of service `name` among `allocs`, those that offer it, by id.
+/// Returns the healthy instances of service `name`, sorted by ID.
 pub fn instances<'a>(
     allocs: impl IntoIterator<Item = &'a Arc<Allocation>>,
     name: &str,
@@ -26,7 +26,7 @@ pub fn instances<'a>(
     found
 }
 
-/// The names of all services that `allocs` offer, each with the tags of its instances.
+/// Returns the names of all services with healthy instances, each with their tags.
 pub fn names<'a>(
     allocs: impl IntoIterator<Item = &'a Arc<Allocation>>,
 ) -> BTreeMap<String, BTreeSet<String>> {

@@ -1,11 +1,11 @@
-//! ◇ Who finds whom.
+//! Service discovery.
 //!
-//! - [`catalog`] (◆): the instances of a service that others may be sent to: those whose checks pass. Templates and DNS
-//!   ask it.
-//! - [`dns`] (◇): the same by name, for every program that can look one up.
+//! - [`catalog`] selects the service instances whose checks pass. Templates and DNS use it.
+//! - [`dns`] serves the same instances over DNS.
 //!
-//! The entries themselves are parts of allocations: their nodes tell them with everything else, and what is to stop
-//! leaves with the command that says so. The API shows all of them, as Nomad does.
+//! Registrations are stored in their allocations. Nodes report them with the allocation's status,
+//! and the command that stops an allocation removes them. The HTTP API lists all registrations
+//! regardless of health, as Nomad does.
 
 pub mod catalog;
 pub mod dns;

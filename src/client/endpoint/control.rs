@@ -1,4 +1,4 @@
-//! ◇ Signals, restarts and removal, by request.
+//! API operations that signal, restart and garbage-collect allocations.
 
 use tokio::sync::oneshot;
 
@@ -10,7 +10,8 @@ use crate::task::restart::Ending;
 use crate::task::signal;
 
 impl Local {
-    /// Sends a signal to a task, or to every task. Nomad: with several tasks, all failures are told in its list's form.
+    /// Sends a signal to one task or to all tasks. For all tasks, the failures are collected in
+    /// Nomad's multierror format.
     pub async fn signal(
         &self,
         alloc: &str,
@@ -37,7 +38,7 @@ impl Local {
         if failures.is_empty() { Ok(()) } else { Err(ClientError::Several(failures)) }
     }
 
-    /// Restarts a task, or every task that runs. Returns when the process that ran has ended, as Nomad does.
+    /// Restarts one task or all running tasks. Like Nomad, returns once the old process has exited.
     pub async fn restart(&self, alloc: &str, task: Option<&str>) -> Result<(), ClientError> {
         let line = self.line(alloc)?;
         if line.view.borrow().stopping {
@@ -50,7 +51,7 @@ impl Local {
             let began = view.borrow().state.started_at;
             ask(alloc, line, |reply| Order::Restart { reason, counted_as, reply }).await?;
             let has_ended = |view: &View| view.handle.is_none() || view.state.started_at != began;
-            // The sender goes when the agent ends; the next one ends the process.
+            // An error means that the agent is stopping. The next agent finishes the restart.
             drop(view.wait_for(has_ended).await);
             Ok(())
         };
@@ -60,7 +61,7 @@ impl Local {
         }
         for line in line.tasks.values().filter(|line| line.view.borrow().running) {
             match restart(line).await {
-                // It ended in this moment.
+                // The task has just exited.
                 Ok(()) | Err(ClientError::NotRunning) => {}
                 Err(error) => return Err(error),
             }
@@ -68,7 +69,7 @@ impl Local {
         Ok(())
     }
 
-    /// Stops all tasks and runs them again in the order of their hooks.
+    /// Stops all tasks and starts them again in lifecycle order.
     pub async fn restart_all(&self, alloc: &str) -> Result<(), ClientError> {
         let line = self.line(alloc)?;
         let (reply, answer) = oneshot::channel();
@@ -78,7 +79,7 @@ impl Local {
         answer.await.unwrap_or_else(|_| Err(ClientError::Stopping(alloc.to_owned())))
     }
 
-    /// Removes an allocation that has ended, with its logs. One that was removed already is no error.
+    /// Removes a terminal allocation and its logs. Succeeds if removal is already in progress.
     pub async fn collect(&self, alloc: &str) -> Result<(), ClientError> {
         let line = self.line(alloc)?;
         let mut view = line.view.clone();
@@ -86,24 +87,24 @@ impl Local {
             return Err(ClientError::NotCollectable);
         }
         line.tell(AllocOrder::Destroy).await;
-        // The sender goes when the allocation is gone.
+        // An error means that the runner has exited, so the allocation is gone too.
         drop(view.wait_for(|view| view.gone).await);
         Ok(())
     }
 
-    /// Removes every allocation that has ended.
+    /// Removes all terminal allocations.
     pub async fn collect_all(&self) {
         let ids: Vec<String> = self.lines.borrow().keys().map(ToString::to_string).collect();
         for id in ids {
             match self.collect(&id).await {
                 Ok(()) | Err(ClientError::NotCollectable | ClientError::UnknownAlloc(_)) => {}
-                Err(error) => tracing::warn!(alloc = %id, %error, "not collected"),
+                Err(error) => tracing::warn!(alloc = %id, %error, "failed to garbage-collect the allocation"),
             }
         }
     }
 }
 
-/// Asks a task; at once `Busy` when its mailbox is full.
+/// Sends a command to a task and waits for the reply. Fails with `Busy` if the mailbox is full.
 async fn ask(
     alloc: &str,
     line: &TaskLine,

@@ -1,10 +1,10 @@
-//! ◆ Modes as Go prints them, and what a file holds as Go guesses it.
+//! Go-compatible file mode strings and content type detection. Pure: no I/O, clock or randomness.
 
 use nix::sys::stat::{Mode, SFlag, mode_t};
 
 use super::files::FileInfo;
 
-/// `-rw-r--r--`, `drwxr-xr-x`, `dtrwxrwxrwx`: Go's `FileMode.String`.
+/// Formats a mode like Go's `FileMode.String`: `-rw-r--r--`, `drwxr-xr-x`, `dtrwxrwxrwx`.
 pub(super) fn go_mode(mode: mode_t) -> String {
     let kind = SFlag::from_bits_truncate(mode) & SFlag::S_IFMT;
     let bits = Mode::from_bits_truncate(mode);
@@ -33,7 +33,7 @@ pub(super) fn go_mode(mode: mode_t) -> String {
     text
 }
 
-/// What a file holds: by its name's ending, else by its first bytes.
+/// Guesses the content type from the extension, or else from the first bytes.
 pub(super) fn content_type(info: &FileInfo, start: &[u8]) -> String {
     const BINARY: &str = "application/octet-stream";
     if info.is_dir {

@@ -1,7 +1,8 @@
-//! ◇ Files of an allocation, for people: listed and read, never outside of its directory, never its secrets.
+//! Lists and opens the files of an allocation for the API.
 //!
-//! Tasks write here, so a path is resolved by the kernel below the allocation's directory (openat2(2)), and whether
-//! what was opened is a secret is asked of the descriptor, not of the path.
+//! Tasks can write to these directories. The kernel therefore resolves every path beneath the
+//! allocation directory (openat2(2)), and the check for secrets uses the opened descriptor instead
+//! of the path.
 
 use std::fs::File;
 use std::io;
@@ -18,33 +19,33 @@ use super::file_info::{content_type, go_mode};
 use crate::alloc::dir::AllocDir;
 use crate::error::ClientError;
 
-/// A file or directory.
+/// Metadata of a file or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileInfo {
-    /// Its name without a path.
+    /// Base name.
     pub name: String,
     /// Whether it is a directory.
     pub is_dir: bool,
-    /// Bytes.
+    /// Size in bytes.
     pub size: i64,
-    /// Its mode as Go prints it.
+    /// Mode in Go's format.
     pub mode: String,
-    /// When it was last written.
+    /// Modification time.
     pub mod_time: Timestamp,
-    /// What it holds; asked for single files only.
+    /// MIME type. Set only by `stat`.
     pub content_type: Option<String>,
 }
 
 /// A file of an allocation, opened for reading.
 #[derive(Debug)]
 pub struct OpenedFile {
-    /// The file.
+    /// Read-only descriptor.
     pub file: File,
-    /// What it is.
+    /// Metadata of the file.
     pub info: FileInfo,
 }
 
-/// What is in the directory `path` of the allocation, by name.
+/// Lists the directory `path`, sorted by name.
 pub(super) fn list(dir: &AllocDir, path: &str) -> Result<Vec<FileInfo>, ClientError> {
     let opened = open(dir, path, "open", OFlag::O_DIRECTORY)?;
     let failed = |source: io::Error| file_error(dir, path, "open", &source);
@@ -57,7 +58,7 @@ pub(super) fn list(dir: &AllocDir, path: &str) -> Result<Vec<FileInfo>, ClientEr
             continue;
         }
         let flag = nix::fcntl::AtFlags::AT_SYMLINK_NOFOLLOW;
-        // What was removed since the listing is not listed.
+        // Skip entries that were removed since the listing.
         if let Ok(stat) = nix::sys::stat::fstatat(&listing, name.as_c_str(), flag) {
             found.push(info(&name.to_string_lossy(), &stat));
         }
@@ -66,7 +67,7 @@ pub(super) fn list(dir: &AllocDir, path: &str) -> Result<Vec<FileInfo>, ClientEr
     Ok(found)
 }
 
-/// What `path` is.
+/// Returns the metadata and content type of `path`.
 pub(super) fn stat(dir: &AllocDir, path: &str) -> Result<FileInfo, ClientError> {
     let handle = open(dir, path, "stat", OFlag::O_PATH)?;
     let failed = |source: io::Error| file_error(dir, path, "stat", &source);
@@ -85,7 +86,7 @@ pub(super) fn stat(dir: &AllocDir, path: &str) -> Result<FileInfo, ClientError> 
     Ok(info)
 }
 
-/// Opens a regular file.
+/// Opens a regular file that is not a secret.
 pub(super) fn open_file(dir: &AllocDir, path: &str) -> Result<OpenedFile, ClientError> {
     let found = open(dir, path, "stat", OFlag::O_PATH)?;
     let failed = |source: io::Error| file_error(dir, path, "stat", &source);
@@ -118,7 +119,8 @@ fn open(dir: &AllocDir, path: &str, doing: &str, flags: OFlag) -> Result<File, C
     )
 }
 
-/// `path` as people write it, from the allocation's directory on. `None` when it leads out.
+/// Normalizes an API path to one relative to the allocation directory. Returns `None` if it
+/// escapes.
 fn relative(path: &str) -> Option<PathBuf> {
     let mut depth = 0usize;
     let mut below = PathBuf::new();
@@ -138,7 +140,8 @@ fn relative(path: &str) -> Option<PathBuf> {
     Some(below)
 }
 
-/// Whether what was opened lies in a task's secrets, by whatever path.
+/// Returns whether the opened file is in a task's `secrets` or `private` directory, however it was
+/// reached.
 fn is_secret(dir: &AllocDir, file: &File) -> io::Result<bool> {
     let real = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
     let root = std::fs::canonicalize(dir.root())?;
@@ -165,7 +168,7 @@ fn info(name: &str, stat: &FileStat) -> FileInfo {
     }
 }
 
-/// As Go tells it: `open /the/path: no such file or directory`.
+/// Formats an error as Go does: `open /the/path: no such file or directory`.
 fn file_error(dir: &AllocDir, path: &str, doing: &str, source: &io::Error) -> ClientError {
     let full = dir.root().join(relative(path).unwrap_or_default());
     let reason = source.raw_os_error().map_or_else(

@@ -1,4 +1,5 @@
-//! ◆ What a node counts for monitoring: Nomad's gauges of its machine, of its room and of its tasks.
+//! Builds Nomad's client gauges for the host, its allocated resources and its tasks.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use stead_model::{Allocation, ClientStatus, Node, TaskState};
 use super::stats::{AllocUsage, DiskUsage, HostUsage, Usage};
 use crate::alloc::status;
 
-/// An allocation of the node, and what its tasks use.
+/// An allocation with the state and resource usage of its tasks.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Measured {
     pub alloc: Arc<Allocation>,
@@ -19,10 +20,9 @@ pub(super) struct Measured {
     pub usage: AllocUsage,
 }
 
-/// MiB in bytes.
 const MIB: i64 = 1 << 20;
 
-/// What the node is told apart by.
+/// Returns the labels that identify the node.
 fn labels(node: &Node) -> Labels {
     [
         ("node_id", node.id.to_string()),
@@ -33,7 +33,7 @@ fn labels(node: &Node) -> Labels {
     .into()
 }
 
-/// All gauges of a node.
+/// Returns all gauges of a node.
 pub(super) fn all(node: &Node, host: &HostUsage, allocs: &[Measured]) -> Vec<Gauge> {
     let mut gauges = of_room(node, allocs);
     gauges.extend(of_host(&labels(node), host));
@@ -41,7 +41,7 @@ pub(super) fn all(node: &Node, host: &HostUsage, allocs: &[Measured]) -> Vec<Gau
     gauges
 }
 
-/// What is given to allocations, what is left, and how they are.
+/// Returns the gauges for allocated and unallocated resources, and the allocation counts.
 fn of_room(node: &Node, allocs: &[Measured]) -> Vec<Gauge> {
     let states = || allocs.iter().map(|one| status::derive(&one.tasks).0);
     let live = allocs.iter().zip(states()).filter(|(_, status)| !status.is_terminal());
@@ -59,7 +59,7 @@ fn of_room(node: &Node, allocs: &[Measured]) -> Vec<Gauge> {
         ("nomad.client.unallocated.cpu", float(has.cpu - used.cpu)),
         ("nomad.client.unallocated.memory", float(has.memory - used.memory)),
         ("nomad.client.unallocated.disk", float(has.disk - used.disk)),
-        // None ever waits here for another one, or for its data.
+        // Allocations are never in these states here.
         ("nomad.client.allocations.blocked", 0.0),
         ("nomad.client.allocations.migrating", 0.0),
         ("nomad.client.allocations.pending", count(|status| status == ClientStatus::Pending)),
@@ -139,7 +139,7 @@ fn of_alloc(one: &Measured) -> Vec<Gauge> {
                 ("nomad.client.allocs.cpu.allocated", float(given.0)),
                 ("nomad.client.allocs.memory.allocated", float(given.1 * MIB)),
                 ("nomad.client.allocs.restart", float(restarts)),
-                // Of the last ten events.
+                // Counted from the last ten task events.
                 ("nomad.client.allocs.oom_killed", float(oom_kills)),
             ]
             .map(|(name, value)| Gauge::new(name, &labels, value)),

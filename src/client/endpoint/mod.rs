@@ -1,4 +1,5 @@
-//! ◇ What people ask of this node: files, signals, restarts, commands, numbers, removal. http is the one who asks.
+//! The node's API: files, signals, restarts, exec, statistics and garbage collection. The HTTP
+//! layer calls it.
 
 mod control;
 mod file_info;
@@ -32,26 +33,26 @@ use super::metadata::Metadata;
 use super::run::Lines;
 use super::task::handle::TaskLine;
 
-/// The client of this agent, for those who ask it something. Cheap to clone.
+/// API of this agent's client. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Local {
     pub(crate) site: Arc<Site>,
     pub(crate) lines: watch::Receiver<Lines>,
     pub(crate) registered: watch::Receiver<u64>,
-    /// A change goes to the servers.
+    /// Sending a change registers the node again.
     pub(crate) node: watch::Sender<Arc<Node>>,
-    /// The node's metadata; held while a change is written.
+    /// Node metadata. The lock is held while a change is persisted.
     pub(crate) meta: Arc<Mutex<Metadata>>,
-    /// What was read for [`Local::gauges`] of late, the newest first. Locked for moments only.
+    /// Recent samples for [`ClientEndpoint::gauges`], newest first. Never held across an await.
     pub(crate) readings: Arc<Mutex<Readings>>,
 }
 
-/// A mean over less says little.
+/// Shortest interval that gives a meaningful CPU average.
 const LEAST: Duration = Duration::from_secs(5);
 
 pub(crate) type Readings = [Option<Arc<Reading>>; 2];
 
-/// The counters of the machine and of its tasks at a moment.
+/// CPU counters of the host and its tasks at one time.
 #[derive(Debug)]
 pub(crate) struct Reading {
     at: Instant,
@@ -65,32 +66,32 @@ impl Reading {
         Self { at: clock::monotonic(), processors: stats::counters(), tasks }
     }
 
-    /// Whether a mean since then says how things are now. Somebody else may have asked a moment ago.
+    /// Returns whether the sample is a usable baseline: neither too recent nor stale.
     fn is_of_use(&self) -> bool {
         (LEAST..Duration::from_mins(5)).contains(&self.at.elapsed())
     }
 }
 
-/// A task that an image is kept for.
+/// A task that keeps an image in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageUser {
-    /// The image.
+    /// Image ID.
     pub image: Digest,
-    /// The allocation.
+    /// Allocation ID.
     pub alloc: AllocId,
-    /// Its job.
+    /// Job ID.
     pub job: String,
-    /// The task.
+    /// Task name.
     pub task: String,
 }
 
 impl Local {
-    /// The node as it was last told to the servers.
+    /// Returns the current description of the node.
     pub fn node(&self) -> Arc<Node> {
         Arc::clone(&self.node.borrow())
     }
 
-    /// Changes the node's metadata. Gives all there is, and where it is from.
+    /// Changes the node's dynamic metadata. Returns the effective metadata and its sources.
     pub async fn change_meta(
         &self,
         change: MetaChange,
@@ -101,7 +102,7 @@ impl Local {
             if !change.is_empty() {
                 let changed = meta.with(change);
                 changed.save(&local.site.settings.state_dir).map_err(|error| {
-                    let text = format!("node metadata: write: {error}");
+                    let text = format!("failed to persist node metadata: {error}");
                     ClientError::File { text, missing: false }
                 })?;
                 *meta = changed;
@@ -115,23 +116,23 @@ impl Local {
         .await
     }
 
-    /// Completes when the servers know the node.
+    /// Waits until the node is registered.
     pub async fn registered(&self) {
-        // The sender lives as long as the loops; without them nobody will register.
+        // An error means that the client has stopped and will never register.
         drop(self.registered.clone().wait_for(|times| *times > 0).await);
     }
 
-    /// An allocation of this node, as the servers gave it.
+    /// Returns an allocation of this node, as last received from the servers.
     pub fn alloc(&self, id: &str) -> Result<Arc<Allocation>, ClientError> {
         Ok(Arc::clone(&self.line(id)?.view.borrow().alloc))
     }
 
-    /// The images of this node; none on a node that runs no containers.
+    /// Returns the image store, or `None` if the node runs no containers.
     pub fn images(&self) -> Option<&Store> {
         self.site.images.as_ref()
     }
 
-    /// Which tasks images are kept for.
+    /// Returns the tasks that keep images in use.
     pub fn image_users(&self) -> Vec<ImageUser> {
         let lines = self.lines.borrow();
         let of_line = |line: &AllocLine| -> Vec<ImageUser> {
@@ -156,40 +157,41 @@ impl Local {
         Ok(AllocDir::new(&self.site.settings.alloc_dir, &alloc.id))
     }
 
-    /// What is in a directory of an allocation.
+    /// Lists a directory of an allocation.
     pub async fn list(&self, alloc: &str, path: &str) -> Result<Vec<FileInfo>, ClientError> {
         let (dir, path) = (self.dir(alloc)?, path.to_owned());
         blocking(move || files::list(&dir, &path)).await
     }
 
-    /// What a path of an allocation is.
+    /// Returns the metadata of a path in an allocation.
     pub async fn stat(&self, alloc: &str, path: &str) -> Result<FileInfo, ClientError> {
         let (dir, path) = (self.dir(alloc)?, path.to_owned());
         blocking(move || files::stat(&dir, &path)).await
     }
 
-    /// Opens a regular file of an allocation. Secrets are refused.
+    /// Opens a regular file of an allocation. Files in secrets directories are rejected.
     pub async fn open(&self, alloc: &str, path: &str) -> Result<OpenedFile, ClientError> {
         let (dir, path) = (self.dir(alloc)?, path.to_owned());
         blocking(move || files::open_file(&dir, &path)).await
     }
 
-    /// Where the output of the tasks of an allocation is kept.
+    /// Returns the log directory of an allocation.
     pub fn log_dir(&self, alloc: &str) -> Result<std::path::PathBuf, ClientError> {
         Ok(self.dir(alloc)?.logs())
     }
 
-    /// What the checks of an allocation found last, by id.
+    /// Returns the latest check results of an allocation, by check ID.
     pub fn checks(&self, alloc: &str) -> Result<Arc<BTreeMap<String, AllocCheck>>, ClientError> {
         Ok(Arc::clone(&self.line(alloc)?.view.borrow().checks))
     }
 
-    /// The tasks of an allocation.
+    /// Returns the task names of an allocation.
     pub fn tasks(&self, alloc: &str) -> Result<Vec<String>, ClientError> {
         Ok(self.line(alloc)?.tasks.keys().cloned().collect())
     }
 
-    /// Completes when a task has ended for good; all that it wrote is in its log then. With an error when the agent stops first.
+    /// Returns a future that completes when the task is dead and its logs are complete. It fails if
+    /// the agent stops first.
     pub fn ended(
         &self,
         alloc: &str,
@@ -200,11 +202,11 @@ impl Local {
         let mut view = line.view.clone();
         Ok(async move {
             let ended = view.wait_for(|view| view.state.state == TaskPhase::Dead).await;
-            ended.map(drop).map_err(|_| std::io::Error::other("the agent stops"))
+            ended.map(drop).map_err(|_| std::io::Error::other("the agent is stopping"))
         })
     }
 
-    /// What an allocation uses, or one task of it.
+    /// Returns the resource usage of an allocation, or of one of its tasks.
     pub async fn stats(&self, alloc: &str, task: Option<&str>) -> Result<AllocUsage, ClientError> {
         let (line, task) = (self.line(alloc)?, task.map(str::to_owned));
         let mhz = self.core_mhz();
@@ -218,7 +220,7 @@ impl Local {
         .await
     }
 
-    /// What the machine uses.
+    /// Returns the resource usage of the host.
     pub async fn host_stats(&self) -> Result<HostUsage, ClientError> {
         let (dir, mhz) = (self.site.settings.alloc_dir.clone(), self.core_mhz());
         let before = blocking(|| Ok(stats::counters())).await?;
@@ -226,8 +228,8 @@ impl Local {
         blocking(move || Ok(stats::host(&dir, mhz, (&before, &stats::counters())))).await
     }
 
-    /// What monitoring keeps of this node. Nobody measures while nobody asks: shares of the processor are means since somebody
-    /// asked last.
+    /// Returns the node's metrics. Sampling happens only on request, so CPU percentages are
+    /// averages since the previous request.
     pub async fn gauges(&self) -> Result<Vec<Gauge>, ClientError> {
         let last = self.readings.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let before = if let Some(last) = last.into_iter().flatten().find(|last| last.is_of_use()) {
@@ -275,7 +277,7 @@ impl Local {
         node.node_resources.cpu.cpu_shares / cores
     }
 
-    /// Runs a command in a task.
+    /// Executes a command in a running task.
     pub async fn exec(
         &self,
         alloc: &str,
@@ -286,7 +288,7 @@ impl Local {
         handle.exec(request).await.map_err(ClientError::Driver)
     }
 
-    /// A task that runs.
+    /// Returns the driver handle of a running task.
     fn running(&self, alloc: &str, task: &str) -> Result<TaskHandle, ClientError> {
         let line = self.line(alloc)?;
         let line = line.tasks.get(task).ok_or_else(|| ClientError::UnknownTask(task.to_owned()))?;
@@ -299,7 +301,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ClientError> + Send + 'static,
 ) -> Result<T, ClientError> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
-        let text = format!("unexpected end of a worker: {error}");
+        let text = format!("blocking task failed: {error}");
         Err(ClientError::File { text, missing: false })
     })
 }

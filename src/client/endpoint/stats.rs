@@ -1,4 +1,4 @@
-//! ◇ What an allocation and this machine use, in the shape of Nomad's API.
+//! Measures the resource usage of allocations and of the host, in the format of Nomad's API.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,58 +12,58 @@ use crate::alloc::handle::AllocLine;
 use crate::context;
 use crate::task::handle::TaskLine;
 
-/// Where the kernel counts the time of each processor (`proc(5)`).
+/// Per-CPU time counters, described in `proc(5)`.
 const STAT: &str = "/proc/stat";
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// The counters of the processors.
+/// Returns the contents of `/proc/stat`.
 pub(super) fn counters() -> String {
     read(STAT)
 }
 
-/// What the tasks of an allocation have used since they were started.
+/// Cumulative usage counters of each task of an allocation.
 pub(super) type Counters = BTreeMap<String, TaskStats>;
 
-/// What an allocation uses.
+/// Resource usage of an allocation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AllocUsage {
-    /// Of all tasks together.
+    /// Sum over all tasks.
     pub resource_usage: Usage,
-    /// Of each.
+    /// Usage of each task.
     pub tasks: BTreeMap<String, TaskUsage>,
-    /// When it was measured.
+    /// Time of the measurement.
     pub timestamp: Timestamp,
 }
 
-/// What a task uses.
+/// Resource usage of a task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskUsage {
-    /// Of all its processes.
+    /// Sum over all its processes.
     pub resource_usage: Usage,
-    /// When it was measured.
+    /// Time of the measurement.
     pub timestamp: Timestamp,
-    /// Of each process: nothing but the number is known.
+    /// The task's PIDs. Per-process usage is not measured and is always zero.
     pub pids: Option<BTreeMap<String, Usage>>,
 }
 
-/// Processor and memory.
+/// CPU and memory usage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Usage {
-    /// Memory.
+    /// Memory usage.
     pub memory_stats: MemoryStats,
-    /// Processor.
+    /// CPU usage.
     pub cpu_stats: CpuStats,
-    /// Devices.
+    /// Device usage. Always empty.
     pub device_stats: Vec<serde_json::Value>,
 }
 
-/// Bytes of memory.
+/// Memory usage, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct MemoryStats {
@@ -79,7 +79,7 @@ pub struct MemoryStats {
     pub measured: Option<Vec<&'static str>>,
 }
 
-/// Processor time, as a share of one core in percent and in MHz.
+/// CPU usage, in percent of one core. `total_ticks` is in MHz.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CpuStats {
@@ -92,10 +92,10 @@ pub struct CpuStats {
     pub measured: Option<Vec<&'static str>>,
 }
 
-/// Between two readings of the processor: nobody measures while nobody asks.
+/// Delay between the two CPU samples of a request. There is no background sampling.
 pub(super) const BETWEEN: Duration = Duration::from_millis(100);
 
-/// What the tasks of an allocation have used so far.
+/// Reads the current counters of the allocation's running tasks.
 pub(super) fn so_far(line: &AllocLine) -> Counters {
     let read = |(name, line): (&String, &TaskLine)| {
         let handle = line.view.borrow().handle.clone()?;
@@ -104,7 +104,8 @@ pub(super) fn so_far(line: &AllocLine) -> Counters {
     line.tasks.iter().filter_map(read).collect()
 }
 
-/// What the tasks of an allocation use, or one of them: their share of the processor from `before` to `now`.
+/// Returns the usage of an allocation or of one task. CPU usage is the average between `before` and
+/// `now`.
 pub(super) fn alloc(
     line: &AllocLine,
     task: Option<&str>,
@@ -115,7 +116,7 @@ pub(super) fn alloc(
     let mut usage = AllocUsage { timestamp, ..AllocUsage::default() };
     for (name, line) in line.tasks.iter().filter(|(name, _)| task.is_none_or(|t| t == *name)) {
         let Some(stats) = now.get(name) else { continue };
-        // One that was started again since counts from its beginning.
+        // If the task restarted between the samples, average from its start.
         let before = before.get(name).filter(|before| before.cpu_total <= stats.cpu_total);
         let since = before.map_or_else(|| line.view.borrow().state.started_at.0, |one| one.at);
         let before = before.cloned().unwrap_or_default();
@@ -128,7 +129,7 @@ pub(super) fn alloc(
     usage
 }
 
-#[expect(clippy::cast_precision_loss, reason = "percentages need no 53 bits")]
+#[expect(clippy::cast_precision_loss, reason = "percentages do not need 53 bits of precision")]
 fn of_task(stats: &TaskStats, before: &TaskStats, nanos: i64, core_mhz: i64) -> Usage {
     let share = |now: u64, before: u64| now.saturating_sub(before) as f64 / nanos as f64 * 100.0;
     let total = share(stats.cpu_total, before.cpu_total);
@@ -181,7 +182,7 @@ fn add(sum: &mut Usage, own: &Usage) {
     all.measured.clone_from(&one.measured);
 }
 
-/// What the machine uses.
+/// Resource usage of the host.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HostUsage {
@@ -197,7 +198,7 @@ pub struct HostUsage {
     pub timestamp: Timestamp,
 }
 
-/// A processor, in percent of its time.
+/// Usage of one core, in percent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CoreUsage {
@@ -210,7 +211,7 @@ pub struct CoreUsage {
     pub total_ticks: f64,
 }
 
-/// Bytes of memory.
+/// Memory of the host, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HostMemory {
@@ -220,7 +221,7 @@ pub struct HostMemory {
     pub free: u64,
 }
 
-/// A file system.
+/// Usage of a filesystem.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DiskUsage {
@@ -233,7 +234,7 @@ pub struct DiskUsage {
     pub inodes_used_percent: f64,
 }
 
-/// Measures the machine. The processors' numbers are means between two texts of `/proc/stat`.
+/// Measures the host. `before` and `now` are two reads of `/proc/stat`.
 pub(super) fn host(alloc_dir: &Path, core_mhz: i64, (before, now): (&str, &str)) -> HostUsage {
     let memory_info = read("/proc/meminfo");
     let bytes = |name: &str| {
@@ -254,7 +255,7 @@ pub(super) fn host(alloc_dir: &Path, core_mhz: i64, (before, now): (&str, &str))
         memory: HostMemory { total, available: bytes("MemAvailable"), used, free },
         cpu,
         disk_stats,
-        // Nomad: of which disk is not said.
+        // Nomad leaves the device and mount point empty here.
         alloc_dir_stats: DiskUsage {
             device: String::new(),
             mountpoint: String::new(),
@@ -267,7 +268,7 @@ pub(super) fn host(alloc_dir: &Path, core_mhz: i64, (before, now): (&str, &str))
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "percentages need no 53 bits")]
+#[expect(clippy::cast_precision_loss, reason = "percentages do not need 53 bits of precision")]
 fn processors(before: &str, now: &str, core_mhz: i64) -> (Vec<CoreUsage>, f64) {
     let mut ticks = 0.0;
     let times = |line: &str| -> Vec<f64> {
@@ -299,7 +300,7 @@ fn processors(before: &str, now: &str, core_mhz: i64) -> (Vec<CoreUsage>, f64) {
     (list, ticks)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "percentages need no 53 bits")]
+#[expect(clippy::cast_precision_loss, reason = "percentages do not need 53 bits of precision")]
 fn disk(path: &Path) -> DiskUsage {
     let (device, mountpoint) = mounted(&read("/proc/self/mounts"), path);
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return DiskUsage::default() };
@@ -319,7 +320,8 @@ fn disk(path: &Path) -> DiskUsage {
     }
 }
 
-/// The device that holds `path` and where it is mounted, by the lines of `proc_pid_mounts(5)`. Of several at one place the last is seen.
+/// Returns the device and mount point of `path`, from a `proc_pid_mounts(5)` table. The last of
+/// several mounts at one point wins.
 fn mounted(mounts: &str, path: &Path) -> (String, String) {
     let mounts = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ');

@@ -1,32 +1,32 @@
-//! ◇ The processor.
+//! Detects the CPU model, cores and frequency.
 
 use std::fs;
 use std::path::Path;
 
 use stead_model::cpuset;
 
-/// What it is.
+/// CPU of the host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cpu {
-    /// Its model, as it calls itself.
+    /// Model name from `/proc/cpuinfo`.
     pub model: String,
-    /// Ids of the cores that are online.
+    /// IDs of the online cores.
     pub cores: Vec<u16>,
-    /// MHz of all of them.
+    /// Sum over all cores, in MHz.
     pub total_mhz: i64,
 }
 
 impl Cpu {
-    /// MHz of one core.
+    /// Returns the speed of one core, in MHz.
     pub fn core_mhz(&self) -> i64 {
         self.total_mhz / i64::try_from(self.cores.len().max(1)).unwrap_or(1)
     }
 }
 
-/// A machine that does not tell its frequency is believed to have this one, in MHz, as Nomad does.
+/// Core speed assumed if the host reports none, as in Nomad.
 const GUESS_MHZ: i64 = 1_000;
 
-/// Looks below `root`, which is `/`. `override_mhz` replaces what is measured unless it is 0.
+/// Reads `/proc` and `/sys` under `root`. A non-zero `override_mhz` replaces the detected total.
 pub(super) fn look(root: &Path, override_mhz: i64) -> Cpu {
     let info = fs::read_to_string(root.join("proc/cpuinfo")).unwrap_or_default();
     let cores = cpuset::read(
@@ -43,7 +43,8 @@ pub(super) fn look(root: &Path, override_mhz: i64) -> Cpu {
     };
     let told = field("cpu MHz")
         .and_then(|text| text.split('.').next().and_then(|whole| whole.parse::<i64>().ok()));
-    // The base clock is what the machine can keep up on all cores; the current one changes from read to read.
+    // Prefer the base frequency, which all cores can sustain. The current frequency varies between
+    // reads.
     let core_mhz = base("base_frequency")
         .or_else(|| base("cpuinfo_max_freq"))
         .or(told)

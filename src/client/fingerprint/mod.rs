@@ -1,6 +1,8 @@
-//! ◇ What this machine is and has. Reads /proc, /sys and /etc only: no other program, no network, no waiting.
+//! Detects the host's hardware and operating system.
 //!
-//! What cannot be found out is left out; a node with fewer attributes runs fewer jobs, and says so by that.
+//! It only reads `/proc`, `/sys` and `/etc`, and neither runs programs nor uses the network. An
+//! attribute that cannot be detected is omitted, so jobs that require it are not placed on this
+//! node.
 
 mod cpu;
 mod network;
@@ -14,24 +16,24 @@ pub use network::{Address, Interface, addresses};
 
 use super::config::{ClientConfig, HostNetwork, HostVolume};
 
-/// What was found.
+/// Detected properties of the host.
 #[derive(Debug, Clone, Default)]
 pub struct Fingerprint {
     /// Node attributes.
     pub attributes: BTreeMap<String, String>,
-    /// Processor.
+    /// CPU model, cores and speed.
     pub cpu: Cpu,
-    /// MiB.
+    /// Total memory, in MiB.
     pub memory_mb: i64,
-    /// MiB that are free where allocations are kept.
+    /// Free space for allocation directories, in MiB.
     pub disk_free_mb: i64,
-    /// The interfaces ports are published on, the default one first.
+    /// Interfaces for published ports, the default interface first.
     pub interfaces: Vec<Interface>,
-    /// Directories that jobs may mount by name.
+    /// Configured host volumes that exist.
     pub host_volumes: BTreeMap<String, HostVolume>,
 }
 
-/// Looks at the machine.
+/// Fingerprints the host.
 pub fn look(config: &ClientConfig) -> Fingerprint {
     let mut found = Fingerprint::default();
     let put = |found: &mut Fingerprint, pairs: Vec<(&str, String)>| {
@@ -83,14 +85,15 @@ pub fn look(config: &ClientConfig) -> Fingerprint {
     found
 }
 
-/// The volumes whose directory is there. One whose disk is missing keeps its jobs waiting, and nothing else.
+/// Returns the volumes whose directory exists. A missing disk blocks only the jobs that use it.
 fn volumes(named: &BTreeMap<String, HostVolume>) -> BTreeMap<String, HostVolume> {
     let is_there = |(name, volume): &(&String, &HostVolume)| {
         let found = volume.path.metadata();
         if let Err(error) = &found {
             let path = volume.path.display();
             tracing::warn!(
-                "host volume `{name}`: {path}: {error}; start the agent again when it is there"
+                "host volume `{name}` is unavailable: {path}: {error}; hint: restart the \
+                 agent once the directory exists"
             );
         }
         found.is_ok()
@@ -99,25 +102,26 @@ fn volumes(named: &BTreeMap<String, HostVolume>) -> BTreeMap<String, HostVolume>
     there.map(|(name, volume)| (name.clone(), volume.clone())).collect()
 }
 
-/// MiB that are free on the disk below `path`.
+/// Returns the free space on the filesystem of `path`, in MiB.
 pub fn free_mb(path: &Path) -> i64 {
     system::disk(path).free >> 20
 }
 
-/// How many percent of the disk below `path` are in use.
+/// Returns the usage of the filesystem of `path`, in percent.
 pub fn disk_usage(path: &Path) -> i64 {
     let disk = system::disk(path);
     (disk.total - disk.free).saturating_mul(100) / disk.total.max(1)
 }
 
-/// The interfaces that ports are published on as they are now, the default one first.
+/// Returns the current interfaces for published ports, the default interface first.
 pub fn interfaces(wanted: &str, networks: &BTreeMap<String, HostNetwork>) -> Vec<Interface> {
     network::look(wanted, networks)
 }
 
-/// What this program brings, in the attributes that jobs' implied constraints ask for.
+/// Returns the attributes that satisfy jobs' implied constraints on built-in features.
 fn built_in(config: &ClientConfig) -> Vec<(&'static str, String)> {
-    // Bridge networking is built in: the versions are the oldest that satisfy Nomad's implied constraint.
+    // Bridge networking is built in. This is the oldest plugin version that satisfies Nomad's
+    // implied constraint.
     let plugin = || "1.0.0".to_owned();
     vec![
         ("nomad.version", config.version.clone()),
@@ -133,8 +137,8 @@ fn built_in(config: &ClientConfig) -> Vec<(&'static str, String)> {
         ("plugins.cni.version.loopback", plugin()),
         ("plugins.cni.version.portmap", plugin()),
         ("plugins.secrets.nomad.version", plugin()),
-        // Services that mean Consul, as all do whose job names no provider, are in the catalogue that is built in. This is the
-        // oldest version that satisfies their implied constraint.
+        // Services with the Consul provider, which is the default, use the built-in catalog. This
+        // is the oldest version that satisfies their implied constraint.
         ("consul.version", "1.8.0".to_owned()),
     ]
 }

@@ -1,4 +1,4 @@
-//! ◇ Interfaces and addresses that ports are published on.
+//! Detects the interfaces and addresses on which ports are published.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,32 +15,32 @@ use crate::config::HostNetwork;
 /// An interface with its addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Interface {
-    /// Its name.
+    /// Interface name.
     pub name: String,
-    /// Its MAC address; empty when it has none.
+    /// MAC address, or empty if it has none.
     pub mac: String,
-    /// Mbit/s; 1000 when it does not say.
+    /// Link speed in Mbit/s, or 1000 if unknown.
     pub speed: i64,
-    /// Its addresses, IPv4 first.
+    /// Addresses, IPv4 first.
     pub addresses: Vec<Address>,
 }
 
 /// An address, and the host network it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
-    /// The address.
+    /// IP address.
     pub ip: IpAddr,
-    /// `default`, or a name of the configuration.
+    /// `default`, or the name of a configured host network.
     pub network: String,
-    /// Ports that are not given to tasks.
+    /// Ports that are never assigned to tasks.
     pub reserved_ports: String,
 }
 
-/// The default interface first, then those of named host networks.
+/// Returns the default interface, followed by the interfaces of named host networks.
 pub(super) fn look(wanted: &str, networks: &BTreeMap<String, HostNetwork>) -> Vec<Interface> {
     let found = all();
     let default = if wanted.is_empty() { default_route() } else { Some(wanted.to_owned()) };
-    // A machine without a default route still has itself.
+    // Without a default route, fall back to loopback.
     let default =
         default.filter(|name| found.contains_key(name)).unwrap_or_else(|| "lo".to_owned());
     let mut interfaces: BTreeMap<String, Interface> = BTreeMap::new();
@@ -72,7 +72,7 @@ fn all() -> BTreeMap<String, Vec<IpAddr>> {
     let Ok(addresses) = getifaddrs() else { return found };
     let passing = passing(&fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
     for address in addresses {
-        // Link-local addresses need a scope that nobody writes into a URL.
+        // Link-local addresses need a zone, which makes them unusable in URLs.
         let usable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local() || passing.contains(v6));
         if let Some(ip) = address.address.and_then(ip).filter(usable) {
             found.entry(address.interface_name).or_default().push(ip);
@@ -84,8 +84,8 @@ fn all() -> BTreeMap<String, Vec<IpAddr>> {
     found
 }
 
-/// IPv6 addresses that the machine has for its own questions and gives up soon (RFC 8981), or uses no more: nobody is to be told
-/// them. `table` is that of the kernel: address, link, prefix, scope, flags and name.
+/// Returns the temporary (RFC 8981) and deprecated IPv6 addresses, which must not be advertised.
+/// `table` is `/proc/net/if_inet6`: address, link, prefix, scope, flags and name.
 fn passing(table: &str) -> Vec<Ipv6Addr> {
     const TEMPORARY: u32 = 0x01;
     const DEPRECATED: u32 = 0x20;
@@ -98,7 +98,7 @@ fn passing(table: &str) -> Vec<Ipv6Addr> {
     table.lines().filter_map(one).collect()
 }
 
-/// Every address of the machine with its interface, as templates may ask for them.
+/// Returns every address of the host with its interface, for template functions.
 pub fn addresses() -> Vec<InterfaceAddress> {
     let default = default_route();
     let Ok(found) = getifaddrs() else { return Vec::new() };
@@ -139,7 +139,7 @@ fn ip(address: SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
 
-/// The interface of the default route with the lowest metric.
+/// Returns the interface of the default route with the lowest metric.
 fn default_route() -> Option<String> {
     let v4 = fs::read_to_string("/proc/net/route").unwrap_or_default();
     let route = |line: &str| {
@@ -168,7 +168,7 @@ fn belongs(network: &HostNetwork, interface: &str, ip: IpAddr) -> bool {
     by_name && by_range && !(network.interface.is_empty() && network.cidr.is_empty())
 }
 
-/// Whether `ip` is in `10.0.0.0/8`.
+/// Returns whether `ip` is in `cidr`, such as `10.0.0.0/8`.
 fn contains(cidr: &str, ip: IpAddr) -> bool {
     let Some((base, bits)) = cidr.split_once('/') else { return false };
     let (Ok(base), Ok(bits)) = (base.parse::<IpAddr>(), bits.parse::<u32>()) else { return false };

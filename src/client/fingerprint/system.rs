@@ -1,11 +1,11 @@
-//! ◇ Kernel, distribution, memory, disk.
+//! Detects the kernel, distribution, memory and disk.
 
 use std::fs;
 use std::path::Path;
 
 use nix::sys::signal::Signal;
 
-/// Bytes of memory.
+/// Returns the total memory, in bytes.
 pub(super) fn memory_bytes(root: &Path) -> i64 {
     let info = fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
     info.lines()
@@ -35,7 +35,7 @@ pub(super) fn attributes(root: &Path) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// A field of os-release(5).
+/// Returns a field of os-release(5).
 fn os_release(text: &str, key: &str) -> String {
     text.lines()
         .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
@@ -48,12 +48,12 @@ fn signals() -> String {
     names.join(",")
 }
 
-/// Nomad: `2` only where nothing of version 1 is mounted.
+/// Returns `2` only for the unified hierarchy, as Nomad does.
 fn cgroups_version(root: &Path) -> &'static str {
     if root.join("sys/fs/cgroup/cgroup.controllers").exists() { "2" } else { "1" }
 }
 
-/// The file system allocations are kept on.
+/// Size and free space of a filesystem, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     pub total: i64,
@@ -61,7 +61,7 @@ pub(super) struct Disk {
 }
 
 pub(super) fn disk(dir: &Path) -> Disk {
-    // The directory may not exist yet; the one it will be made in does.
+    // The directory may not exist yet, so use its nearest existing ancestor.
     let Some(dir) = dir.ancestors().find(|dir| dir.exists()) else { return Disk::default() };
     let Ok(stat) = nix::sys::statvfs::statvfs(dir) else { return Disk::default() };
     let bytes = |blocks: u64| {
@@ -70,7 +70,7 @@ pub(super) fn disk(dir: &Path) -> Disk {
     Disk { total: bytes(stat.blocks()), free: bytes(stat.blocks_available()) }
 }
 
-/// What is mounted where `dir` is. Reads the table of all mounts, to which each task adds some.
+/// Returns the device that holds `dir`. Reads the whole mount table, which grows with each task.
 pub(super) fn device(dir: &Path) -> Option<String> {
     use std::os::unix::fs::MetadataExt as _;
     let id = dir.ancestors().find_map(|dir| fs::metadata(dir).ok())?.dev();

@@ -1,12 +1,14 @@
-//! ◇ What must survive the agent: the allocations it was given, how far each has come, and where their tasks are.
+//! Persists the client state that must survive the agent: allocations, their progress and their
+//! task handles.
 //!
-//! One SQLite file, `client.db`. Whoever has something to write puts it into a map of pending rows, the newest of
-//! each key winning, and goes on ([`Journal::note`]) or waits until it is on the disk ([`Journal::commit`]).
-//! One thread takes whatever is pending and writes it in one transaction: many allocations, one fsync.
+//! The journal is one SQLite file, `client.db`. Callers put rows into a pending map, where the
+//! latest row of each key wins. They either continue ([`Journal::note`]) or wait until the row is
+//! durable ([`Journal::commit`]). One thread writes all pending rows in one transaction, so many
+//! allocations share an fsync.
 //!
-//! The names of everything the node makes follow from the allocation's id, and removing what is not there is no
-//! error. So an allocation whose row is on the disk before its first step can be resumed or undone, whatever
-//! step the agent died in.
+//! The name of every resource is derived from the allocation ID, and removal is idempotent. An
+//! allocation whose row is durable before its first step can therefore be resumed or cleaned up
+//! after a crash at any step.
 
 mod row;
 
@@ -22,39 +24,39 @@ use stead_sys::error::{self, Kind};
 use stead_sys::fs::stretch_wal;
 use tokio::sync::oneshot;
 
-/// Why something could not be kept.
+/// Failure to read or write the journal.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum JournalError {
     /// The file cannot be opened or read.
-    #[error("journal `{}`: {doing}", path.display())]
+    #[error("journal `{}`: failed to {doing}", path.display())]
     Open {
-        /// The file.
+        /// Path of the database.
         path: PathBuf,
-        /// Which step.
+        /// Operation that failed.
         doing: &'static str,
-        /// Why.
+        /// Underlying error.
         #[source]
         source: Arc<rusqlite::Error>,
     },
     /// A transaction failed.
-    #[error("journal: write")]
+    #[error("failed to write the journal")]
     Write(#[source] Arc<rusqlite::Error>),
-    /// A row does not turn into text.
-    #[error("journal: encode row of {of}")]
+    /// A row could not be serialized.
+    #[error("failed to encode the journal row of {of}")]
     Encode {
-        /// Whose row.
+        /// Allocation ID or task name.
         of: String,
-        /// Why.
+        /// Underlying error.
         #[source]
         source: Arc<serde_json::Error>,
     },
-    /// The writer is gone.
-    #[error("journal: closed")]
+    /// The writer has been closed.
+    #[error("journal is closed")]
     Closed,
 }
 
 impl JournalError {
-    /// What it means to the one who asked.
+    /// Returns the error class.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Open { .. } | Self::Write(_) | Self::Encode { .. } => Kind::Internal,
@@ -69,7 +71,7 @@ enum Key {
     Task(String, String),
 }
 
-/// A row, or its removal.
+/// An encoded row, or `None` to delete it.
 type Value = Option<String>;
 
 type Waiter = oneshot::Sender<Result<(), JournalError>>;
@@ -83,26 +85,26 @@ struct Pending {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Rows that are not written yet. Locked for moments only, never across a write.
+    /// Rows waiting to be written. Never held across a database write.
     pending: Mutex<Pending>,
-    /// There is something to write.
+    /// Signals pending work to the writer thread.
     wake: Condvar,
 }
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Pending> {
-        // The map is whole after every statement, so a panic elsewhere does not spoil it.
+        // The map is consistent after every statement, so poisoning is harmless.
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The writer's handle. Cheap to clone.
+/// Handle for writing to the journal. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Journal {
     shared: Arc<Shared>,
 }
 
-/// The writer itself; closing it writes what is pending.
+/// Owner of the writer thread. Closing or dropping it flushes the pending rows.
 #[derive(Debug)]
 pub struct Writer {
     shared: Arc<Shared>,
@@ -110,7 +112,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes what is pending and ends. Everything noted after that is lost.
+    /// Flushes the pending rows and stops the thread. Later writes fail.
     pub fn close(mut self) {
         self.end();
     }
@@ -119,7 +121,7 @@ impl Writer {
         self.shared.lock().closed = true;
         self.shared.wake.notify_all();
         if let Some(thread) = self.thread.take() {
-            // The thread's panic was logged by the panic hook; there is nothing left to do for it.
+            // The panic hook has already logged a panic of the thread.
             drop(thread.join());
         }
     }
@@ -132,7 +134,7 @@ impl Drop for Writer {
 }
 
 impl Journal {
-    /// Opens or makes the file and reads what an earlier agent left.
+    /// Opens or creates the database and reads the previous agent's rows.
     pub fn open(path: &Path) -> Result<(Self, Writer, Recovered), JournalError> {
         let failed = |doing| {
             move |source: rusqlite::Error| JournalError::Open {
@@ -144,7 +146,7 @@ impl Journal {
         let connection = Connection::open(path).map_err(failed("open"))?;
         prepare(&connection).map_err(failed("prepare"))?;
         if let Err(error) = stretch_wal(path, WAL_BYTES) {
-            tracing::warn!(%error, "client.db has no room of its own: on a full disk tasks cannot be ended in order");
+            tracing::warn!(%error, "failed to preallocate the journal's WAL; tasks may not stop cleanly on a full disk");
         }
         let recovered = read(&connection).map_err(failed("read"))?;
         let shared = Arc::new(Shared::default());
@@ -153,17 +155,17 @@ impl Journal {
             .name("journal".to_owned())
             .spawn(move || write_all(&writer, connection))
             .map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
-            .map_err(failed("start its writer"))?;
+            .map_err(failed("start the writer thread"))?;
         let writer = Writer { shared: Arc::clone(&shared), thread: Some(thread) };
         Ok((Self { shared }, writer, recovered))
     }
 
-    /// Will be on the disk soon.
+    /// Queues the entries without waiting for the write.
     pub fn note(&self, entries: Vec<Entry<'_>>) -> Result<(), JournalError> {
         self.put(entries, None)
     }
 
-    /// Is on the disk when this returns.
+    /// Writes the entries and waits until they are durable.
     pub async fn commit(&self, entries: Vec<Entry<'_>>) -> Result<(), JournalError> {
         let (sender, receiver) = oneshot::channel();
         self.put(entries, Some(sender))?;
@@ -189,8 +191,8 @@ impl Journal {
     }
 }
 
-/// How long the write-ahead log is from the start. It is copied into the file long before that, and on a full disk, where that
-/// fails, has room for the ends of many tasks.
+/// Preallocated size of the write-ahead log. Checkpoints normally keep it far smaller. On a full
+/// disk, where checkpoints fail, it can still record the exits of many tasks.
 const WAL_BYTES: u64 = 2 << 20;
 
 fn prepare(connection: &Connection) -> rusqlite::Result<()> {
@@ -222,7 +224,7 @@ fn read(connection: &Connection) -> rusqlite::Result<Recovered> {
     Ok(recovered)
 }
 
-/// How long the writer waits after a failure before it tries again: a full disk does not get better by haste.
+/// Delay before retrying a failed write, which usually means a full disk.
 const RETRY: Duration = Duration::from_secs(1);
 
 fn write_all(shared: &Shared, mut connection: Connection) {
@@ -238,14 +240,14 @@ fn write_all(shared: &Shared, mut connection: Connection) {
         };
         let written = write(&mut connection, &rows).map_err(Arc::new);
         for waiter in waiters {
-            // Nobody waits any more: then nobody needs to know.
+            // The waiter may have been cancelled.
             drop(waiter.send(written.clone().map_err(JournalError::Write)));
         }
         let mut pending = shared.lock();
         if !std::mem::replace(&mut is_told, written.is_err())
             && let Err(error) = &written
         {
-            tracing::error!(error = %error::chain(error), "journal: rows are not on the disk yet");
+            tracing::error!(error = %error::chain(error), "failed to write the journal; retrying");
         }
         if written.is_err() {
             for (key, value) in rows {

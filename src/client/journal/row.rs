@@ -1,4 +1,5 @@
-//! ◆ The rows, as text and back.
+//! Journal rows and their JSON encoding. The field names are part of the stored format.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,73 +14,76 @@ use super::{JournalError, Key};
 use crate::task::lifecycle::Purpose;
 use crate::task::restart::Tracker;
 
-/// An allocation, and how far the node has come with it.
+/// An allocation and its progress on this node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[expect(clippy::struct_excessive_bools, reason = "answers to separate questions")]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags of the stored format")]
 pub struct AllocRow {
-    /// As the servers gave it, with its job.
+    /// Latest version from the servers, with its job.
     pub alloc: Arc<Allocation>,
-    /// The cluster whose servers gave it; empty when that had no identity.
+    /// ID of the cluster that assigned it. Empty if the cluster had no ID yet.
     pub cluster: Arc<str>,
-    /// The plan of its network; the network room reads it.
+    /// Serialized network plan.
     pub network: Option<Value>,
-    /// What was found of its health.
+    /// Deployment health, once decided.
     pub health: Option<AllocDeploymentStatus>,
-    /// What the catalogue was last told that it offers.
+    /// Service registrations as last reported.
     pub services: Vec<Registration>,
-    /// When the node was given it. Agents of earlier versions count its health from then.
+    /// Time of assignment, or of the latest deployment. Older agent versions track health from this
+    /// time.
     pub since: Timestamp,
-    /// Whether it was given other templates then, which its tasks have to bear for as long as anything new.
+    /// Whether that deployment changed the templates in place. The tasks must then run for
+    /// `min_healthy_time` with the new files.
     pub rewritten: bool,
-    /// Whether its tasks are over and what they shared is undone; only its directory is left.
+    /// Whether all tasks are dead and the shared resources are released. Only the directory
+    /// remains.
     pub ended: bool,
-    /// When the first of its tasks started; known of those that may run for so long only.
+    /// Start time of the first task. Recorded only with `max_run_duration`.
     pub began: Timestamp,
-    /// Whether that time is over.
+    /// Whether `max_run_duration` has passed.
     pub expired: bool,
-    /// Whether it had to end because no server answered for so long.
+    /// Whether it was stopped by `stop_on_client_after`.
     pub forsaken: bool,
-    /// Whether the servers that had it stopped forgot that: they restored an older snapshot.
+    /// Whether the servers restored a snapshot from before they stopped it.
     pub recalled: bool,
-    /// Whether even that is to go. Set before the first removal.
+    /// Whether it is to be removed with its directory. Set before removal begins.
     pub doomed: bool,
 }
 
-/// A task, and where its process can be found.
+/// A task's state and the handle of its process.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskRow {
-    /// As the servers are told.
+    /// State as reported to the servers.
     pub state: TaskState,
-    /// Its restarts.
+    /// Restart history.
     pub tracker: Tracker,
-    /// Where the driver finds it again. Written before it is started.
+    /// Driver handle for reattaching. Written before the task starts.
     pub handle: Option<StoredHandle>,
-    /// Whether that has ended, and what follows is decided.
+    /// Whether that process has exited and its exit has been handled.
     pub is_over: bool,
-    /// Why it was being stopped.
+    /// Reason for the stop in progress.
     pub purpose: Purpose,
-    /// When it was asked to end; never, since it was started.
+    /// Time when the stop signal was sent. Reset when the task starts.
     pub asked_at: Timestamp,
-    /// The id of the image it runs, to be kept in the store.
+    /// ID of the task's image, which is protected from garbage collection.
     pub image: Option<String>,
-    /// The signal that asks it to stop, as job, image and driver said when it was started.
+    /// Stop signal, resolved from the job, the image and the driver when the task started.
     pub kill_signal: i32,
-    /// What its templates had written when it was last told of them, as digests by destination.
+    /// Digest of each rendered template, by destination, as of the last time the task was notified.
     pub templates: BTreeMap<String, String>,
-    /// Artifacts that are there, by their place in the job.
+    /// Indexes of the artifacts that are already downloaded.
     pub artifacts: BTreeSet<usize>,
 }
 
-/// Something to write.
+/// A journal write.
 #[derive(Debug, Clone)]
 pub enum Entry<'a> {
-    /// An allocation.
+    /// Store an allocation row.
     Alloc(&'a AllocRow),
-    /// A task of an allocation.
+    /// Store a task row.
     Task(&'a AllocId, &'a str, &'a TaskRow),
-    /// Nothing of the allocation is left.
+    /// Delete the rows of an allocation and its tasks.
     Forget(&'a AllocId),
 }
 
@@ -103,12 +107,12 @@ fn text(row: &impl Serialize, of: &str) -> Result<String, JournalError> {
         .map_err(|error| JournalError::Encode { of: of.to_owned(), source: Arc::new(error) })
 }
 
-/// What an earlier agent left.
+/// Rows left by the previous agent.
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// Allocations with their tasks.
     pub allocs: BTreeMap<AllocId, (AllocRow, BTreeMap<String, TaskRow>)>,
-    /// Rows that cannot be read, each with the reason. What they stood for is removed.
+    /// Unreadable rows, each with its error. Their allocations are removed.
     pub damaged: BTreeMap<AllocId, String>,
 }
 
@@ -119,7 +123,7 @@ impl Recovered {
                 self.allocs.insert(id.into(), (row, BTreeMap::new()));
             }
             Ok(_) => {
-                self.damaged.insert(id.into(), "the row is of another allocation".to_owned());
+                self.damaged.insert(id.into(), "row has a different allocation ID or no job".to_owned());
             }
             Err(error) => {
                 self.damaged.insert(id.into(), error.to_string());
@@ -127,7 +131,8 @@ impl Recovered {
         }
     }
 
-    /// After all allocations. A task row that cannot be read is as good as none: the task is started again.
+    /// Call after all allocations are added. An unreadable task row is ignored, so the task starts
+    /// again.
     pub(super) fn add_task(&mut self, alloc: &str, name: &str, body: &str) {
         if let Some((_, tasks)) = self.allocs.get_mut(alloc)
             && let Ok(row) = serde_json::from_slice(body.as_bytes())

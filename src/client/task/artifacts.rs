@@ -1,4 +1,4 @@
-//! ◇ The artifacts of a task: fetched once, before it starts for the first time.
+//! Downloads the artifacts of a task before its first start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::artifact::Target;
 use crate::context::Site;
 use crate::template::paths;
 
-/// Brings what is not among `fetched`, and tells of each that is there.
+/// Downloads the artifacts that are not in `fetched`, and reports each completed one to the runner.
 pub(super) async fn fetch(
     site: &Site,
     alloc: &Allocation,
@@ -33,7 +33,7 @@ pub(super) async fn fetch(
     let (environment, dirs) = prepare::surroundings(site, alloc, &task.name, attached)?;
     let node = Arc::clone(&site.node.borrow());
     let names = Names { node: &node, region: &site.settings.region, env: &environment };
-    // Not in the address: people see that.
+    // Secrets are not interpolated into the source URL, which appears in task events.
     let with_secrets = Names { env: &attached.given.among(&environment), ..names };
     tell(Order::Tell(Happening::Downloading));
     for (at, artifact) in missing {
@@ -45,12 +45,13 @@ pub(super) async fn fetch(
         }
         let user = names.fill(&task.user);
         let owner = if artifact.chown && !user.is_empty() {
-            // Nomad: the host knows the user, also of a container.
+            // As in Nomad, the user is looked up on the host, even for a container.
             Some(stead_driver::owner(&user).ok_or(PrepareError::UnknownUser(user))?)
         } else {
             None
         };
-        // What is in memory is gone when the machine starts anew.
+        // The secrets directory is a tmpfs and is lost on reboot, so such artifacts are always
+        // downloaded again.
         let is_kept = !path.starts_with("secrets") || place.base != dirs.task;
         let target = Target { base: place.base, path, owner };
         let fetched = site.artifacts.fetch(&artifact, target).await;

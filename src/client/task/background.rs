@@ -1,4 +1,4 @@
-//! ◇ What a task's loop waits for beside its mailbox: pieces of work on the task's process.
+//! Operations on a task's process that the task runner polls alongside its mailbox.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::prepare::{Place, Prepared};
 use crate::context::Site;
 use crate::journal::TaskRow;
 
-/// The wait between two attempts to kill a task that does not end.
+/// Delay between attempts to kill a task that does not exit.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What a finished piece of work tells the loop.
+/// Result of a background operation.
 pub(super) enum Done {
     Prepared(Box<Prepared>),
     NotPrepared {
@@ -28,12 +28,12 @@ pub(super) enum Done {
     },
     Exited(ExitResult),
     Lost(String),
-    /// Nothing of the dead task is left.
+    /// The dead task's driver state has been removed.
     Cleaned,
     Nothing,
 }
 
-/// The task as an earlier agent left it; none when that never came to starting it.
+/// Reattaches to a task of the previous agent. Returns `None` if it was never started.
 pub(super) async fn find(
     site: &Site,
     alloc: &Allocation,
@@ -59,7 +59,8 @@ pub(super) async fn ended(handle: TaskHandle) -> Done {
     Done::Exited(handle.wait().await)
 }
 
-/// As [`ended`], for a task that an earlier agent started: an ending that nobody saw is no failure of the task.
+/// Like [`wait_for_exit`], for a recovered task. An exit with unknown status is reported as lost,
+/// not as a failure.
 pub(super) async fn taken_over(handle: TaskHandle) -> Done {
     let exit = handle.wait().await;
     match exit.err {
@@ -68,12 +69,12 @@ pub(super) async fn taken_over(handle: TaskHandle) -> Done {
     }
 }
 
-/// Kills it until it has ended. Once may not do: a command that joined its container in the last moment can keep it from
-/// ending, and comes within reach only when whoever began it gives up.
+/// Sends SIGKILL until the task exits. One attempt may not suffice: an exec process that joined the
+/// container at the last moment can block the exit, and is killable only after its parent gives up.
 pub(super) async fn force(handle: TaskHandle) -> Done {
     loop {
         if let Err(error) = handle.kill().await {
-            tracing::warn!(error = %error::chain(&error), "task cannot be killed yet");
+            tracing::warn!(error = %error::chain(&error), "failed to kill the task; retrying");
         }
         if tokio::time::timeout(AGAIN, handle.wait()).await.is_ok() {
             return Done::Nothing;
@@ -81,10 +82,10 @@ pub(super) async fn force(handle: TaskHandle) -> Done {
     }
 }
 
-/// Removes what the driver kept of a dead task. What cannot be removed now is tried again with the allocation.
+/// Removes the driver's state of a dead task. After a failure, removing the allocation tries again.
 pub(super) async fn clean(handle: TaskHandle) -> Done {
     if let Err(error) = handle.destroy().await {
-        tracing::warn!(error = %error::chain(&error), "task leaves something behind");
+        tracing::warn!(error = %error::chain(&error), "failed to clean up the task");
     }
     Done::Cleaned
 }

@@ -1,7 +1,10 @@
-//! ◆ The environment of a task.
+//! Builds the environment variables of a task.
 //!
-//! Later wins: what Nomad computes, the task's tokens, the metadata, the agent's own environment (drivers without a root of
-//! their own, only what is missing), the job's `env`.
+//! Sources, in increasing precedence: Nomad's computed variables, the task's tokens, metadata, and
+//! the job's `env` block. Tasks without an image also inherit the agent's environment, which never
+//! overrides another source.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,44 +15,44 @@ use stead_model::{Allocation, Job, Node, Task, TaskGroup, cpuset};
 use super::interpolate::Names;
 use crate::workload::Given;
 
-/// Everything the environment is made of.
+/// Inputs of a task's environment.
 #[derive(Debug, Clone, Copy)]
 pub struct Scene<'a> {
     /// The allocation.
     pub alloc: &'a Allocation,
-    /// Its job.
+    /// Job of the allocation.
     pub job: &'a Job,
-    /// Its group.
+    /// Task group of the allocation.
     pub group: &'a TaskGroup,
     /// The task.
     pub task: &'a Task,
     /// The node.
     pub node: &'a Node,
-    /// The node's region.
+    /// Region of the node.
     pub region: &'a str,
-    /// The allocation's addresses, once it has them.
+    /// Addresses of the allocation, once its network exists.
     pub network: Option<&'a AllocNetworkStatus>,
-    /// What the cluster gave to the task.
+    /// Tokens and secrets of the task.
     pub given: &'a Given,
-    /// Where the task sees its directories.
+    /// Directories as the task sees them.
     pub dirs: Dirs<'a>,
-    /// The agent's own environment, for tasks that share the host's root.
+    /// Environment of the agent, for tasks that inherit it.
     pub host: &'a BTreeMap<String, String>,
 }
 
-/// Where a task sees its directories.
+/// Paths of a task's directories, as the task sees them.
 #[derive(Debug, Clone, Copy)]
 pub struct Dirs<'a> {
     /// Shared by the group.
     pub alloc: &'a Path,
-    /// The task's own.
+    /// Private to the task.
     pub local: &'a Path,
-    /// The task's secrets.
+    /// Secrets directory of the task.
     pub secrets: &'a Path,
 }
 
 impl Dirs<'static> {
-    /// As a task with a root of its own sees them.
+    /// Returns the paths for a task with its own root filesystem.
     pub fn isolated() -> Self {
         Self {
             alloc: Path::new("/alloc"),
@@ -59,7 +62,8 @@ impl Dirs<'static> {
     }
 }
 
-/// Variables of the agent that are nobody else's business (Nomad's default `env.denylist`, and our own).
+/// Returns whether an agent variable is withheld from tasks: Nomad's default `env.denylist`,
+/// systemd's variables and `STEAD_*`.
 pub fn is_denied(name: &str) -> bool {
     const NAMES: &[&str] = &[
         "CONSUL_TOKEN",
@@ -79,7 +83,7 @@ pub fn is_denied(name: &str) -> bool {
     NAMES.contains(&name) || name.starts_with("STEAD_")
 }
 
-/// The environment.
+/// Builds the environment.
 pub fn environment(scene: &Scene<'_>) -> BTreeMap<String, String> {
     let mut env = BTreeMap::new();
     who(scene, &mut env);
@@ -106,7 +110,7 @@ fn who(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
     }
 }
 
-/// What is known of an allocation before it has a network and tasks.
+/// Returns the variables that identify an allocation. They are available before its network exists.
 pub fn identity(
     alloc: &Allocation,
     job: &Job,
@@ -210,7 +214,8 @@ fn metadata(scene: &Scene<'_>, env: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Nomad: in names that are made of labels and keys, what a shell cannot read becomes `_`.
+/// Replaces characters that a shell rejects with `_` in names derived from labels and keys, as
+/// Nomad does.
 fn cleaned(name: String) -> String {
     const MADE: &[&str] = &["ADDR_", "IP_", "PORT_", "HOST_PORT_", "META_"];
     let made = name

@@ -1,95 +1,96 @@
-//! ◆ What happened to a task, in Nomad's types, facts and sentences.
+//! Task events, with Nomad's types, details and display messages.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
 use stead_model::{Nanos, TaskEvent, Timestamp, duration};
 
-/// A happening. [`Happening::at`] gives it a time.
+/// A task event without a timestamp. [`TaskEventKind::at`] adds one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Happening {
     /// The node accepted the allocation.
     Received,
-    /// A step of the preparation.
+    /// A setup step began.
     Setup(&'static str),
-    /// Its artifacts are fetched.
+    /// Artifacts are being downloaded.
     Downloading,
-    /// One of them cannot be had.
+    /// An artifact download failed.
     DownloadFailure(String),
-    /// The task's configuration is wrong.
+    /// The task's configuration is invalid.
     FailedValidation(String),
-    /// A preparation cannot succeed.
+    /// Setup failed.
     SetupFailure(String),
-    /// The driver tells of its progress.
+    /// Progress message from the driver.
     Driver(String),
-    /// The driver could not start it.
+    /// The driver failed to start the task.
     DriverFailure(String),
-    /// Its process runs.
+    /// The process started.
     Started,
-    /// Its process ended.
+    /// The process exited.
     Terminated(Exit),
-    /// It will be started again.
+    /// The task will be restarted.
     Restarting {
-        /// Nomad's sentence, may be empty.
+        /// Nomad's text for the reason. May be empty.
         reason: &'static str,
-        /// The wait.
+        /// Delay before the restart.
         delay: Nanos,
     },
-    /// It will not be started again.
+    /// The task will not be restarted.
     NotRestarting(String),
-    /// Somebody asked for a restart.
+    /// A restart was requested.
     RestartSignaled(String),
-    /// A signal is sent.
+    /// A signal is being sent.
     Signaling(String),
-    /// It is being stopped.
+    /// The task is being stopped.
     Killing {
-        /// How long it has; none when the reason says it all.
+        /// Kill timeout, or zero if it does not apply.
         timeout: Nanos,
-        /// Why, when that is not obvious.
+        /// Replaces the default message.
         reason: Option<String>,
     },
-    /// It was stopped; the error, if something went wrong on the way.
+    /// The task was stopped, with the error if stopping failed.
     Killed(Option<String>),
     /// Another task of the group failed.
     SiblingFailed(String),
-    /// The group's leader ended.
+    /// The group's leader task exited.
     LeaderDead,
     /// Only sidecars are left.
     MainDead,
-    /// The task is given time before it is stopped.
+    /// The task is waiting for its `shutdown_delay`.
     WaitingForShutdownDelay(Nanos),
-    /// It could not be taken over after a restart of the agent.
+    /// Reattaching after an agent restart failed.
     FailedRestore(String),
-    /// Text of a hook that is named as the event's type.
+    /// A message from a hook. The hook's name is the event type.
     Source {
-        /// `Alloc Unhealthy`, `Template` …
+        /// Event type, such as `Alloc Unhealthy` or `Template`.
         source: &'static str,
-        /// The text.
+        /// Display message.
         message: String,
     },
 }
 
-/// How a process ended.
+/// Exit status of a process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Exit {
-    /// Its exit code; 128 + signal when a signal ended it.
+    /// Exit code, or 128 + the signal number if it was killed.
     pub code: i32,
-    /// The signal that ended it, or 0.
+    /// Signal that killed it, or 0.
     pub signal: i32,
-    /// Whether the kernel killed it for want of memory.
+    /// Whether the OOM killer killed it.
     pub oom_killed: bool,
-    /// What the driver says about it.
+    /// Message from the driver.
     pub message: String,
 }
 
 impl Exit {
-    /// Whether it ended well.
+    /// Returns whether the process exited normally with code 0.
     pub fn is_success(&self) -> bool {
         self.code == 0 && self.signal == 0 && !self.oom_killed
     }
 }
 
 impl Happening {
-    /// Nomad's type.
+    /// Returns Nomad's event type.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Received => "Received",
@@ -117,7 +118,7 @@ impl Happening {
         }
     }
 
-    /// The sentence for people.
+    /// Returns the display message.
     pub fn sentence(&self) -> String {
         match self {
             Self::Received => "Task received by client".to_owned(),
@@ -135,7 +136,7 @@ impl Happening {
             Self::Started => "Task started by client".to_owned(),
             Self::Terminated(exit) => terminated(exit),
             Self::Restarting { reason, delay } => restarting(reason, *delay),
-            // Nomad: the signal's name is in the facts only.
+            // As in Nomad, the signal name appears only in the details.
             Self::Signaling(_) => "Task being sent a signal".to_owned(),
             Self::Killing { reason: Some(reason), .. } => reason.clone(),
             Self::Killing { timeout, .. } if timeout.0 > 0 => {
@@ -197,7 +198,7 @@ impl Happening {
         }
     }
 
-    /// The event, at a time.
+    /// Builds the event with the given timestamp.
     pub fn at(&self, time: Timestamp) -> TaskEvent {
         let details: BTreeMap<String, String> =
             self.facts().into_iter().map(|(key, value)| (key.to_owned(), value)).collect();

@@ -1,4 +1,4 @@
-//! ◇ How a task is told what to do, and how it tells how it is.
+//! Commands to a task runner, and the status that it publishes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,61 +15,61 @@ use crate::alloc::lifecycle::Report;
 use crate::error::ClientError;
 use crate::template::handle::Looked;
 
-/// What a task is told.
+/// Message in a task runner's mailbox.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// It is its turn.
+    /// The task may start.
     Open,
-    /// Stop for good.
+    /// Stop without restarting.
     Kill(Delay),
-    /// Record this.
+    /// Record a task event.
     Tell(Happening),
-    /// It will never be started.
+    /// Fail without starting.
     Fail(String),
-    /// Stop, and wait for its turn again.
+    /// Stop, then wait to be released again.
     StartOver(String),
     /// Stop and start again.
     Restart { reason: String, counted_as: Ending, reply: Reply },
     /// Send a signal.
     Signal { name: String, number: i32, reply: Reply },
-    /// It knows what its templates have written: digests by destination.
+    /// Record the digests of the rendered templates, by destination.
     Rendered(BTreeMap<String, String>),
-    /// The artifact at this place in the job is there.
+    /// Record that the artifact with this index is downloaded.
     Fetched(usize),
-    /// The servers changed the allocation in place.
+    /// The servers updated the allocation in place.
     Update(Arc<Allocation>),
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<(), ClientError>>;
 
-/// How a task is.
+/// Status that a task runner publishes.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
-    /// As the servers are told.
+    /// State as reported to the servers.
     pub state: TaskState,
-    /// When it was last started, for waits that count from then.
+    /// Monotonic time of the last start.
     pub started: Option<Steady>,
-    /// As the group's order needs it.
+    /// Status for the allocation's lifecycle.
     pub report: Report,
-    /// Its process, while there is one.
+    /// Driver handle, while there is a process.
     pub handle: Option<TaskHandle>,
-    /// Whether a signal, a restart or an exec session makes sense.
+    /// Whether the task accepts signals, restarts and exec sessions.
     pub running: bool,
-    /// The image that is kept for it.
+    /// Image that the task keeps in use.
     pub image: Option<Digest>,
 }
 
-/// A task's mailbox, and how it is.
+/// Mailbox and status of a task runner.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskLine {
     pub orders: mpsc::Sender<Order>,
     pub view: watch::Receiver<View>,
-    /// How its templates are; none without templates.
+    /// Render status, or `None` if the task has no templates.
     pub templates: Option<watch::Receiver<Looked>>,
 }
 
 impl TaskLine {
-    /// Tells the task; waits when its mailbox is full. A task that is no more needs no orders.
+    /// Sends a command, waiting if the mailbox is full. Does nothing if the runner has exited.
     pub(crate) async fn tell(&self, order: Order) {
         drop(self.orders.send(order).await);
     }

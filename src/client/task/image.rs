@@ -1,4 +1,4 @@
-//! ◇ The image of a task: from the store, fetched if need be.
+//! Provides the image of a task, pulling it if necessary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 
 use super::prepare::PrepareError;
 
-/// How long a pull may take when the job does not say.
+/// Default for `image_pull_timeout`.
 const PULL_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// How long a registry may take to say whether `latest` has changed, when there is one to start.
+/// Time the registry has to report a newer `latest` before the local copy is used.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Brings the image `need` names into the store. It stays there as long as the [`Image`] lives. `began` is called
-/// when it has to be fetched.
+/// Ensures that the required image is in the store. The returned `Image` protects it from garbage
+/// collection. Calls `on_pull` if the registry is contacted.
 pub(super) async fn ensure(
     store: &Store,
     need: &ImageNeed,
@@ -55,7 +55,7 @@ pub(super) async fn ensure(
         Progress::new(move |_| moves.notify_one())
     };
     let late = async {
-        // A registry that has something new may take its time to send it.
+        // Once a download has started, the full pull timeout applies.
         if only_asks && tokio::time::timeout(ASK_TIMEOUT, moves.notified()).await.is_err() {
             return;
         }
@@ -63,16 +63,16 @@ pub(super) async fn ensure(
     };
     let request = request.auth(auth).policy(policy);
     let pulled = tokio::select! {
-        // What was fetched of layers stays in the store, also when the rest is given up.
+        // Cancel safe: completed layers stay in the store.
         pulled = pull(store, request, need.auth_soft_fail, &progress) => Some(pulled),
         () = late => None,
     };
     match pulled {
         Some(Ok(image)) => Ok(image),
-        // A registry that is away does not stop what is already here: only `force_pull` asks for that.
+        // If the registry is unreachable, use the local image, unless `force_pull` is set.
         Some(Err(error)) => match fallback {
             Some(image) => {
-                tracing::warn!(image = %reference, error = error::chain(&error), "using the image that is here");
+                tracing::warn!(image = %reference, error = error::chain(&error), "image pull failed; using the local copy");
                 Ok(image)
             }
             None => Err(PrepareError::Image(error)),
@@ -84,7 +84,8 @@ pub(super) async fn ensure(
     }
 }
 
-/// Fetches what `request` asks for; when `soft` and the registry refuses the credentials, once more without any.
+/// Pulls an image. With `auth_soft_fail`, retries anonymously if the registry rejects the
+/// credentials.
 async fn pull(
     store: &Store,
     request: Request,
@@ -93,14 +94,14 @@ async fn pull(
 ) -> Result<Image, ImageError> {
     match store.ensure(&request, progress).await {
         Err(error) if soft && error.kind() == Kind::Denied => {
-            tracing::warn!(image = %request.reference, "credentials refused: trying without any");
+            tracing::warn!(image = %request.reference, "registry rejected the credentials; retrying anonymously");
             store.ensure(&request.auth(Auth::Anonymous), progress).await
         }
         pulled => pulled,
     }
 }
 
-/// The image as drivers take it.
+/// Converts an image to the driver's representation.
 pub(super) fn root(image: &Image) -> ImageRoot {
     let config = &image.config;
     ImageRoot {

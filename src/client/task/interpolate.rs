@@ -1,25 +1,27 @@
-//! ◆ `${…}` in what a job says about a task, filled in on its node.
+//! Interpolates `${…}` in task fields with node attributes and environment variables.
 //!
-//! Nomad: a name that nobody knows stays as it is, so a shell's `${HOME}` survives.
+//! As in Nomad, unknown names are left unchanged, so that a shell's `${HOME}` survives.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 use stead_model::Node;
 
-/// What names mean on this node, for this task.
+/// Variables available to one task on this node.
 #[derive(Debug, Clone, Copy)]
 pub struct Names<'a> {
     /// The node.
     pub node: &'a Node,
-    /// Its region.
+    /// Region of the node.
     pub region: &'a str,
-    /// The task's environment as far as it is known.
+    /// The task's environment so far.
     pub env: &'a BTreeMap<String, String>,
 }
 
 impl Names<'_> {
-    /// What a name stands for.
+    /// Looks up a variable.
     pub fn value(&self, name: &str) -> Option<&str> {
         let node = self.node;
         match name {
@@ -46,7 +48,7 @@ impl Names<'_> {
         }
     }
 
-    /// `text` with every known name filled in, once: what a value contains is not filled in again.
+    /// Substitutes every known variable in `text`. Substituted values are not expanded again.
     pub fn fill(&self, text: &str) -> String {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
@@ -63,7 +65,7 @@ impl Names<'_> {
                 filled.push_str(value);
                 rest = after;
             } else {
-                // It may hold another opening: only the two characters are certain to be text.
+                // The unknown name may contain another `${`, so consume only these two characters.
                 filled.push_str("${");
                 rest = from.get(2..).unwrap_or_default();
             }
@@ -72,7 +74,7 @@ impl Names<'_> {
         filled
     }
 
-    /// Every text in `value` filled in; keys stay.
+    /// Interpolates every string in `value`, except for keys.
     pub fn fill_value(&self, value: &Value) -> Value {
         match value {
             Value::String(text) => Value::String(self.fill(text)),
@@ -84,7 +86,7 @@ impl Names<'_> {
         }
     }
 
-    /// Every text in `map` filled in; keys stay.
+    /// Interpolates every string in `map`, except for keys.
     pub fn fill_map(&self, map: &Map<String, Value>) -> Map<String, Value> {
         map.iter().map(|(key, value)| (key.clone(), self.fill_value(value))).collect()
     }

@@ -1,9 +1,16 @@
-//! One task: its life as a state machine, and the loop that acts for it.
+//! Runs one task: a state machine, and the event loop that performs its actions.
 //!
-//! - [`lifecycle`] ◆ what follows from what; [`restart`] ◆ whether it is started again.
-//! - [`mod@env`], [`interpolate`], [`event`], [`signal`] ◆ what a task and people are told.
-//! - [`prepare`] ◇ makes the driver's context, `image` ◇ brings its image, `artifacts` ◇ its files; `runner` ◇ waits, steps, acts; `order` is what it is
-//!   told, and `work` what it waits for.
+//! Pure logic:
+//!
+//! - [`lifecycle`] is the state machine, and [`restart`] applies the restart policy.
+//! - [`mod@env`] and [`interpolate`] build the task's environment and configuration.
+//! - [`event`] and [`signal`] define task events and signal names.
+//!
+//! Effects:
+//!
+//! - `runner` is the event loop, `handle` its interface, and `background` its slow operations.
+//! - [`prepare`] builds the driver's input, `image` pulls the image, and `artifacts` downloads
+//!   artifacts.
 
 mod artifacts;
 mod background;

@@ -1,4 +1,5 @@
-//! ◇ From what the job says about a task to what the driver is given: environment, config, image, context.
+//! Turns a task's specification into the driver's input: environment, configuration, image and
+//! context.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,126 +28,129 @@ use crate::upstream::UpstreamError;
 use crate::volume::{self, VolumeError};
 use crate::workload::{Given, secret};
 
-/// What a task finds when it starts: what the allocation gives to each of its tasks, and what is this one's own.
+/// Resources that a task needs before it starts: the allocation's network and the task's
+/// credentials.
 #[derive(Debug, Clone, Default)]
 pub struct Attached {
-    /// Whether all this is there by now.
+    /// Whether the allocation's setup has finished.
     pub is_made: bool,
-    /// The network namespace; none is the host's.
+    /// Network namespace, or `None` for the host's.
     pub netns: Option<PathBuf>,
-    /// Whether that was made just now: tasks that run already are in another one, which leads nowhere.
+    /// Whether the namespace was just created. Tasks that were already running are in an old,
+    /// disconnected one.
     pub is_new_network: bool,
-    /// The host name inside.
+    /// Hostname inside the namespace.
     pub hostname: Option<String>,
-    /// Files shown in /etc.
+    /// Files mounted in `/etc`.
     pub etc: EtcFiles,
-    /// The addresses, as the servers are told.
+    /// Network status as reported to the servers.
     pub status: Option<AllocNetworkStatus>,
-    /// What the cluster gave to this task alone.
+    /// Tokens and secrets of this task.
     pub given: Given,
 }
 
-/// A task, ready for its driver.
+/// A task that is ready to be started by its driver.
 #[derive(Debug)]
 pub(super) struct Prepared {
     pub driver: String,
     pub plan: Plan,
     pub context: TaskContext,
-    /// The signal that asks it to stop.
+    /// Signal that requests a graceful stop.
     pub kill_signal: i32,
-    /// Keeps its image in the store.
+    /// Protects the image from garbage collection.
     pub image: Option<Image>,
 }
 
-/// Why a task cannot be made ready.
+/// Failure to prepare a task.
 #[derive(Debug, thiserror::Error)]
 pub enum PrepareError {
-    /// The allocation came without its job, group or task.
-    #[error("task {0}: the allocation's job does not have it")]
+    /// The allocation's job, group or task is missing.
+    #[error("task {0} is not in the allocation's job")]
     NoSuchTask(String),
-    /// The task publishes a port that its group does not have.
+    /// The task publishes a port that its group does not define.
     #[error("Port \"{0}\" not found, check network block")]
     NoSuchPort(String),
-    /// The driver refuses the config.
+    /// The driver rejected the configuration.
     #[error(transparent)]
     Driver(#[from] DriverError),
-    /// The image's name is none.
+    /// The image reference is invalid.
     #[error("image `{image}`")]
     Reference {
-        /// As the job names it.
+        /// Image reference from the job.
         image: String,
-        /// Why not.
+        /// Underlying error.
         #[source]
         source: ReferenceError,
     },
-    /// The platform asked for is none.
+    /// The requested platform is invalid.
     #[error("image `{image}`")]
     Platform {
-        /// As the job names it.
+        /// Image reference from the job.
         image: String,
-        /// Why not.
+        /// Underlying error.
         #[source]
         source: PlatformError,
     },
-    /// The image cannot be had.
+    /// The image could not be pulled.
     #[error(transparent)]
     Image(ImageError),
-    /// Nobody of that name can own an artifact.
-    #[error("artifact: chown: this host has no user `{0}`; a number needs none")]
+    /// The user that should own an artifact does not exist.
+    #[error("artifact: chown: this host has no user `{0}`; hint: use a numeric user ID")]
     UnknownUser(String),
-    /// An artifact cannot be had.
+    /// An artifact could not be downloaded.
     #[error(transparent)]
     Artifact(ArtifactError),
-    /// Fetching it takes too long.
-    #[error("image `{image}`: not fetched within {seconds} s; `image_pull_timeout` gives it more")]
+    /// The image pull timed out.
+    #[error("image `{image}`: pull timed out after {seconds} s; hint: raise `image_pull_timeout`")]
     PullTimeout {
-        /// As the job names it.
+        /// Image reference from the job.
         image: String,
-        /// How long was waited.
+        /// The timeout that expired.
         seconds: u64,
     },
-    /// This agent keeps no images.
+    /// The node has no image store.
     #[error("image `{0}`: this node has no image store")]
     NoStore(String),
-    /// Its templates cannot be rendered.
+    /// A template could not be rendered.
     #[error("{0}")]
     Template(String),
-    /// No such signal.
+    /// The `kill_signal` is unknown.
     #[error("kill_signal `{0}`: unknown signal")]
     UnknownSignal(String),
-    /// It cannot have its volumes.
+    /// A volume mount could not be resolved.
     #[error(transparent)]
     Volume(#[from] VolumeError),
-    /// Nothing is mounted for tasks of that driver.
+    /// The driver does not support mounts.
     #[error(
-        "volume_mount: a task of driver `{0}` sees the host as it is; name the volume's own path in its config"
+        "volume_mount: driver `{0}` has no filesystem isolation; hint: use the volume's host \
+         path in the task's config"
     )]
     NoMounts(String),
-    /// A secret that nobody can tell.
+    /// A secret reference cannot be resolved.
     #[error("{0}")]
     Secret(String),
-    /// The servers do not give it what it needs.
+    /// The servers rejected a request for a token or a secret.
     #[error("{what}")]
     Refused {
-        /// An identity or a secret, by name.
+        /// Name of the identity or secret.
         what: String,
-        /// Why not.
+        /// Underlying error.
         #[source]
         source: UpstreamError,
     },
-    /// A file of its own cannot be written.
-    #[error("`{}`: write", path.display())]
+    /// A file in the task directory could not be written.
+    #[error("failed to write `{}`", path.display())]
     Write {
-        /// Below the task's directory.
+        /// Path relative to the task directory.
         path: PathBuf,
-        /// Why.
+        /// Underlying error.
         #[source]
         source: std::io::Error,
     },
 }
 
 impl PrepareError {
-    /// What people are told.
+    /// Returns the task event for this error.
     pub fn happening(&self) -> Happening {
         let reason = error::chain(self);
         match self {
@@ -155,7 +159,7 @@ impl PrepareError {
         }
     }
 
-    /// Whether trying again is useless.
+    /// Returns whether the error is permanent, so that retrying is pointless.
     pub fn is_hopeless(&self) -> bool {
         match self {
             Self::NoSuchTask(_)
@@ -178,7 +182,7 @@ impl PrepareError {
     }
 }
 
-/// A task within its allocation.
+/// A task with its group, job and allocation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place<'a> {
     pub alloc: &'a Allocation,
@@ -197,7 +201,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// What a task finds around it: its environment, without what its templates add to it, and its directories.
+/// Returns the task's environment, without variables from templates, and its directories.
 pub(crate) fn surroundings(
     site: &Site,
     alloc: &Allocation,
@@ -212,8 +216,8 @@ pub(crate) fn surroundings(
     Ok((environment, task_dirs(site, &dirs, alloc, task)))
 }
 
-/// Makes `task` ready. Nothing is started; what is made (a pulled image) is useful to others as well.
-/// `tell` hears of what takes long.
+/// Prepares `task` without starting it. A pulled image stays in the store even if this fails. Slow
+/// steps are reported through `emit`.
 pub(super) async fn prepare(
     site: &Site,
     alloc: &Allocation,
@@ -227,7 +231,7 @@ pub(super) async fn prepare(
     let node = Arc::clone(&site.node.borrow());
     let (mut environment, dirs) = surroundings(site, alloc, task, attached)?;
     if let Some(templates) = templates {
-        // Nomad: they win over what the job says.
+        // As in Nomad, variables from templates override the job's.
         environment.extend(templates.render().await.map_err(PrepareError::Template)?);
     }
     let names = Names { node: &node, region: &site.settings.region, env: &environment };
@@ -278,8 +282,8 @@ pub(super) async fn prepare(
     Ok(Prepared { driver: place.task.driver.clone(), plan, context, kill_signal, image })
 }
 
-/// The driver's config with everything filled in: values of secrets only in its credentials, because people who list processes
-/// or containers see much of the rest.
+/// Interpolates the driver configuration. Secrets are substituted only in `auth`, because most
+/// other fields are visible in process and container listings.
 fn config(
     task: &Task,
     names: Names<'_>,
@@ -295,19 +299,19 @@ fn config(
     Ok(config)
 }
 
-/// Refuses a task that names secrets it does not have.
+/// Fails if the task references a secret that it does not have.
 pub(super) fn check_secrets(task: &Task, given: &Given) -> Result<(), PrepareError> {
     secret::unknown(task, &given.secrets).map_or(Ok(()), |name| {
         let why = match name.matches('.').count() {
-            0 | 1 => "it names no item, as in `${secret.name.item}`",
-            _ => "the task has no `secret` block of that name",
+            0 | 1 => "expected an item name, as in `${secret.name.item}`",
+            _ => "the task has no `secret` block with that name",
         };
         let text = format!("`${{{name}}}`: {why}");
         Err(PrepareError::Secret(text))
     })
 }
 
-/// The volumes of its group that the task sees.
+/// Resolves the task's volume mounts.
 fn mounts(
     place: Place<'_>,
     names: Names<'_>,
@@ -364,7 +368,7 @@ fn environment(
     })
 }
 
-/// Where a task's files are on the host.
+/// Returns the host paths of a task's directories.
 pub(super) fn task_dirs(site: &Site, dirs: &AllocDir, alloc: &Allocation, task: &str) -> TaskDirs {
     let own = dirs.task(task);
     TaskDirs {
@@ -397,11 +401,11 @@ fn resources(place: Place<'_>, node: &Node) -> Resources {
     let cores = cpuset::list(&given.cpu.reserved_cores);
     let memory_max_mb = match given.memory.memory_max_mb {
         0 => None,
-        // Nomad: −1 is "as much as the node has".
+        // In Nomad, -1 means all of the node's memory.
         -1 => Some(positive(node.node_resources.memory.memory_mb)),
         limit => Some(positive(limit)),
     };
-    #[expect(clippy::cast_precision_loss, reason = "a share of a machine needs no 53 bits")]
+    #[expect(clippy::cast_precision_loss, reason = "a CPU fraction does not need 53 bits of precision")]
     let cpu_fraction = (cpu_shares as f64 / total as f64).min(1.0);
     Resources {
         cpu_shares,

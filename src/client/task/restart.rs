@@ -1,74 +1,76 @@
-//! ◆ Whether and when a task that ended is started again on the same node.
+//! Applies the restart policy: decides whether and when an exited task restarts on the same node.
 //!
 //! ```text
-//!  ended ── killed ───────────────────────────────▶ No
-//!        ── asked for by a person or a template ──▶ AtOnce          (not counted)
-//!        ── attempts = 0 ─────────────────────────▶ No
-//!        ── window over? count := 0, window := now; count += 1
-//!        ── cannot succeed ───────────────────────▶ No
-//!        ── success, and success ends this task ──▶ No
-//!        ── count > attempts ── mode fail ────────▶ No
-//!        │                   └─ mode delay ───────▶ After(end of the window)
-//!        └─────────────────────────────────────────▶ After(delay + up to 25 %)
+//!  exit ── killed ─────────────────────────────────▶ Stay
+//!       ── requested by a user or a template ──────▶ Restart now (not counted)
+//!       ── attempts = 0 ───────────────────────────▶ Complete or Fail
+//!       ── window over? count := 0, window := now; count += 1
+//!       ── unrecoverable ──────────────────────────▶ Fail
+//!       ── success, and success completes the task ▶ Complete
+//!       ── count > attempts ── mode fail ──────────▶ Fail
+//!       │                   └─ mode delay ─────────▶ Restart at the end of the window
+//!       └──────────────────────────────────────────▶ Restart after delay + up to 25 %
 //! ```
+//!
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::policy::RestartPolicy;
 use stead_model::{Nanos, Steady};
 
-/// How a run of a task ended.
+/// Reason why a run of a task ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
-    /// It was asked to stop for good.
+    /// It was stopped permanently.
     Killed,
-    /// It was stopped in order to be started again, by a person, a template or a secret.
+    /// A user, a template or a secret requested a restart.
     Asked,
-    /// It was stopped because it is not healthy. Counted like a failure.
+    /// `check_restart` stopped it. Counts as a failure.
     Unhealthy,
-    /// It ended by itself with this exit code and signal both 0.
+    /// It exited with code 0.
     Succeeded,
-    /// It ended by itself in another way.
+    /// It exited with an error or from a signal.
     Failed,
-    /// It could not be started; trying again may help.
+    /// It failed to start, with a recoverable error.
     NotStarted,
-    /// It could not be started, or must not go on, and it is no use to try again.
+    /// It failed with an unrecoverable error.
     Hopeless,
 }
 
-/// What follows.
+/// Outcome of the restart policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is over, and it ended well.
+    /// The task has completed successfully.
     Complete,
-    /// It is over, and it failed; the reason is for people.
+    /// The task has failed, with a human-readable reason.
     Fail(String),
-    /// It was killed, so there is nothing to say.
+    /// The task was killed, so the policy does not apply.
     Stay,
-    /// Start again after the wait; the reason is for people, empty when there is none.
+    /// Restart after a delay.
     Restart {
-        /// Nomad's sentence.
+        /// Nomad's text for the reason. Empty for a requested restart.
         reason: &'static str,
-        /// How long to wait first.
+        /// Delay before the restart.
         delay: Nanos,
     },
 }
 
-/// Whether success ends a task.
+/// Handling of a successful exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OnSuccess {
-    /// Batch jobs, and everything but main tasks and sidecars.
+    /// For batch jobs, and for lifecycle hooks that are not sidecars.
     Complete,
-    /// Main tasks and sidecars of service and system jobs: they are meant to run for ever.
+    /// For main tasks and sidecars of service and system jobs, which should run forever.
     Restart,
 }
 
-/// Nomad's sentences, as its clients match them.
+/// Nomad's text, which its clients match. The same holds for the following reasons.
 pub const WITHIN_POLICY: &str = "Restart within policy";
 const NO_RESTARTS: &str = "Policy allows no restarts";
 const UNRECOVERABLE: &str = "Error was unrecoverable";
 const DELAYED: &str = "Exceeded allowed attempts, applying a delay";
 
-/// Counts the restarts of one task. Survives the agent, so a crash of it gives no task new attempts.
+/// Counts the restarts of one task. It is persisted, so an agent crash does not reset the attempts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Tracker {
@@ -77,7 +79,8 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// What follows from `ending`. `jitter` is a random number; at most a quarter of the delay is made of it.
+    /// Decides how to handle an exit. `jitter` is a random number that adds up to 25 % to the
+    /// delay.
     pub fn decide(
         &mut self,
         policy: &RestartPolicy,
@@ -103,7 +106,7 @@ impl Tracker {
                 Verdict::Fail(NO_RESTARTS.to_owned())
             };
         }
-        // An agent before this one may have begun with a clock that was set back since.
+        // The window may come from a previous agent whose clock was ahead.
         self.window_start = self.window_start.min(now);
         if self.window_start == Steady::default() || now > self.window_start.plus(policy.interval) {
             self.count = 0;
@@ -242,7 +245,8 @@ mod tests {
                     prop_assert!(delay.0 >= policy.delay.0 && delay.0 <= policy.delay.0 * 5 / 4);
                     granted.push(now);
                 }
-                // Nomad's window does not slide, so across its edge up to twice the attempts are possible.
+                // Nomad's window is fixed, not sliding, so up to twice the attempts fit around its
+                // boundary.
                 let recent = granted.iter().filter(|t| now - **t <= 60).count();
                 prop_assert!(recent <= 2 * usize::try_from(attempts).unwrap());
             }

@@ -1,7 +1,8 @@
-//! ◇ Acts for one task: waits for an order, an ending or a time, steps the [`Lifecycle`], does what it says.
+//! Event loop of one task. It feeds commands, process exits and timers to the `Lifecycle`, and
+//! performs the resulting actions.
 //!
-//! The task outlives this loop: when the agent stops, the loop ends and the process goes on; the next agent
-//! finds it through the row that is in the journal before the driver is asked to start anything.
+//! The process outlives this loop and keeps running when the agent stops. The next agent reattaches
+//! through the journal row, which is written before the driver starts anything.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,19 +35,18 @@ use crate::template::handle::Templates;
 use crate::template::runner as template;
 use crate::workload::runner::Workload;
 
-/// Orders a task may have waiting.
 const MAILBOX: usize = 64;
 
-/// A task to run.
+/// Arguments of a task runner.
 pub(crate) struct Start {
     pub site: Arc<Site>,
     pub alloc: Arc<Allocation>,
     pub task: String,
-    /// As an earlier agent left it.
+    /// Row recovered from the journal, or `None` for a new task.
     pub row: Option<TaskRow>,
-    /// What the allocation gives it; set before its turn comes.
+    /// The allocation's shared resources. Set before the task is released.
     pub attached: watch::Receiver<Arc<Attached>>,
-    /// Told when something changed.
+    /// Notified when the task's status changes.
     pub changed: Arc<Notify>,
 }
 
@@ -58,27 +58,28 @@ struct Runner {
     changed: Arc<Notify>,
     life: Lifecycle,
     row: TaskRow,
-    /// What is rendered before it starts, and watched while it runs.
+    /// Templates that are rendered before the start and watched while the task runs.
     templates: Option<Templates>,
     prepared: Option<Box<Prepared>>,
     handle: Option<TaskHandle>,
-    /// Keeps the image in the store while the task may run.
+    /// Protects the image from garbage collection while the task may run.
     image: Option<Image>,
-    /// The way back into the own mailbox, for what is told while work goes on.
+    /// Lets background operations send progress events to this runner.
     mailbox: mpsc::WeakSender<Order>,
     wake: Option<Steady>,
-    /// When it was last started.
+    /// Monotonic time of the last start.
     started: Option<Steady>,
-    /// Whether it is being killed until it has ended.
+    /// Whether a force-kill loop is already running.
     is_forced: bool,
-    /// When its process ended, which may be while no agent was there.
+    /// Exit time of the process, which may fall into agent downtime.
     ended_at: Option<Timestamp>,
     preparing: CancellationToken,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     out: watch::Sender<View>,
 }
 
-/// Begins to act for a task. Returns its line at once; the task waits for its turn, or is found again.
+/// Spawns the runner and returns its handle. A new task waits to be released, and a recovered task
+/// is reattached.
 pub(crate) async fn run(start: Start, tasks: &Tasks) -> TaskLine {
     let (orders, mailbox) = mpsc::channel(MAILBOX);
     let (site, attached) = (&start.site, &start.attached);
@@ -95,7 +96,7 @@ pub(crate) async fn run(start: Start, tasks: &Tasks) -> TaskLine {
     TaskLine { orders, view, templates }
 }
 
-/// What the job says about the end of `task`.
+/// Reads the task's restart and kill settings from the job.
 fn terms(site: &Site, alloc: &Allocation, task: &str) -> Terms {
     let Ok(place) = Place::find(alloc, task) else {
         return Terms {
@@ -141,7 +142,7 @@ impl Runner {
                 );
                 (Lifecycle::ended(terms, tracker, row.state.failed), None)
             }
-            // What is left of it goes before it is started again.
+            // The handle is kept so that its remains are destroyed before the next start.
             (TaskPhase::Pending | TaskPhase::Running, found) if row.is_over => {
                 (Lifecycle::new(terms, tracker), found)
             }
@@ -185,13 +186,14 @@ impl Runner {
         };
         if is_new {
             runner.tell(&Happening::Received);
-            // It may wait for its turn for long.
+            // Persist now, because the task may wait a long time to be released.
             runner.save();
         }
         runner
     }
 
-    /// Notes that it started, where an earlier agent was killed before it could, and goes on with what that was about.
+    /// Resumes a stop that the previous agent began, and records a start that it did not live to
+    /// record.
     fn catch_up(&mut self) {
         for action in self.life.resume(context::moment()) {
             self.act(action);
@@ -207,8 +209,8 @@ impl Runner {
         self.started = context::recalled(self.row.state.started_at);
     }
 
-    /// Whether it is being killed, or something of it is left. That is finished also when the agent stops, within the
-    /// grace of whoever stops it: half of it would stay on the machine if no agent came after this one.
+    /// Returns whether a kill or cleanup is in progress. Agent shutdown waits for it within its
+    /// grace period, because no later agent may come to finish it.
     fn is_ending(&self) -> bool {
         self.life.is_ending() || (self.life.phase() == TaskPhase::Dead && self.handle.is_some())
     }
@@ -217,7 +219,7 @@ impl Runner {
         loop {
             let event = tokio::select! {
                 biased;
-                // The process goes on; a later agent finds it again.
+                // The process keeps running. The next agent reattaches.
                 () = stop.cancelled(), if !self.is_ending() => {
                     if self.site.halts.load(Ordering::Acquire) {
                         self.halt().await;
@@ -228,7 +230,7 @@ impl Runner {
                     Some(order) => self.obey(order),
                     None => return,
                 },
-                // A stream gives up nothing when it is not polled to its end.
+                // Cancel safe: `FuturesUnordered` keeps its pending futures.
                 Some(done) = self.work.next() => self.completed(done),
                 () = context::until_steady(self.wake) => {
                     self.wake = None;
@@ -246,13 +248,13 @@ impl Runner {
         }
     }
 
-    /// Ends the process in order, because the machine goes down. Nothing is noted: to the next agent the task ran until then,
-    /// and it runs again.
+    /// Stops the process gracefully for a host shutdown. The exit is not recorded, so the next
+    /// agent starts the task again.
     async fn halt(mut self) {
-        // Whoever waits for the end here has to go first: one at a time can.
+        // Only one caller can wait for the exit at a time, so drop the existing waiter.
         self.work.clear();
         let handle = self.handle.as_ref().filter(|_| self.life.is_running());
-        // One that ended by itself in this moment keeps its end.
+        // If the task has just exited on its own, keep that exit.
         let Some(handle) = handle.filter(|one| one.signal(self.row.kill_signal).is_ok()) else {
             return;
         };
@@ -283,7 +285,7 @@ impl Runner {
             Order::Kill(delay) => Some(Event::Kill { because: None, delay }),
             Order::Fail(reason) => Some(Event::Fail(reason)),
             Order::StartOver(reason) => Some(Event::StartOver { reason }),
-            // A template goes on missing something when its task is over: that is nobody's concern any more.
+            // Ignore template events, such as missing dependencies, once the task is dead.
             Order::Tell(Happening::Source { source: "Template", .. })
                 if self.row.state.state == TaskPhase::Dead =>
             {
@@ -399,13 +401,14 @@ impl Runner {
         self.preparing = CancellationToken::new();
         let cancelled = self.preparing.clone();
         let (site, alloc) = (Arc::clone(&self.site), Arc::clone(&self.alloc));
-        // The handle stays until what it left is surely gone: this may fail, or be given up.
+        // Keep the old handle until it is destroyed, because preparation may fail or be cancelled.
         let (task, old) = (self.task.clone(), self.handle.clone());
         let workload = Arc::clone(&self.workload);
         let (mailbox, templates) = (self.mailbox.clone(), self.templates.clone());
         let fetched = self.row.artifacts.clone();
         let note = move |order| {
-            // A full or closed mailbox loses a sentence about progress, or has an artifact fetched again.
+            // With a full or closed mailbox, a progress event is lost or an artifact is downloaded
+            // again.
             if let Some(mailbox) = mailbox.upgrade() {
                 drop(mailbox.try_send(order));
             }
@@ -433,15 +436,16 @@ impl Runner {
         self.work.push(Box::pin(async move {
             tokio::select! {
                 biased;
-                // Half an image is kept by its store, and half an artifact is written anew.
+                // Cancel safe: the store keeps completed layers, and a partial artifact is
+                // overwritten.
                 () = cancelled.cancelled() => Done::Nothing,
                 done = made => done,
             }
         }));
     }
 
-    /// Nothing is written first: the allocation's row is on the disk, and where the driver keeps what it knows of
-    /// the task follows from the allocation's id.
+    /// Starts the prepared task. No journal commit is needed first: the allocation's row is
+    /// durable, and the driver's state directory is derived from the allocation ID.
     fn start(&mut self) {
         let Some(prepared) = self.prepared.take() else { return };
         (self.is_forced, self.row.is_over, self.ended_at) = (false, false, None);
@@ -476,13 +480,14 @@ impl Runner {
         let limit = self.life.kill_timeout().to_std();
         let asked =
             handle.signal(self.row.kill_signal).inspect(|()| self.row.asked_at = context::now());
-        // It ended in this moment, or cannot be reached: then SIGKILL follows from here.
+        // The task has just exited or is unreachable. The runner's own timer sends SIGKILL if
+        // needed.
         if let Err(error) = asked.and_then(|()| handle.kill_after(limit)) {
-            tracing::debug!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "kill signal");
+            tracing::debug!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "failed to send the kill signal");
         }
     }
 
-    /// Brings the recorded state in step with the life, and removes what a dead task left.
+    /// Copies the lifecycle state into the row, and starts the cleanup of a dead task.
     fn settle(&mut self) {
         let (phase, now) = (self.life.phase(), context::now());
         let state = &mut self.row.state;
@@ -510,7 +515,7 @@ impl Runner {
         if let Happening::DriverFailure(reason) = happening
             && let Some(what) = node::shortage(reason)
         {
-            self.site.tell(&format!("Tasks do not start: the machine is short of {what}"));
+            self.site.tell(&format!("Tasks are failing to start: the host is out of {what}"));
         }
         let ended = self.ended_at.filter(|_| matches!(happening, Happening::Terminated(_)));
         self.row.state.push(happening.at(ended.unwrap_or_else(context::now)));
@@ -519,7 +524,7 @@ impl Runner {
     fn save(&self) {
         let entry = Entry::Task(&self.alloc.id, &self.task, &self.row);
         if let Err(error) = self.site.journal.note(vec![entry]) {
-            tracing::warn!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "task state not kept");
+            tracing::warn!(alloc = %self.alloc.id, task = %self.task, error = %error::chain(&error), "failed to journal the task state");
         }
     }
 
@@ -548,6 +553,6 @@ impl Runner {
 }
 
 fn answer(reply: Reply, result: Result<(), ClientError>) {
-    // Whoever asked may have gone.
+    // The caller may have been cancelled.
     drop(reply.send(result));
 }

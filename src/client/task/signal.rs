@@ -1,13 +1,14 @@
-//! ◆ Signals by name.
+//! Parses signal names. Pure: no I/O, clock or randomness.
 
 use std::str::FromStr as _;
 
 use nix::sys::signal::Signal;
 
-/// The first and the last of them that programs may use; the C library keeps two for itself (signal(7)).
+/// Range of real-time signals available to programs. The C library reserves the first two
+/// (signal(7)).
 const REAL_TIME: (i32, i32) = (34, 64);
 
-/// The number of `SIGTERM`, `TERM`, `term` or `15`. `None` when this system has no such signal.
+/// Parses `SIGTERM`, `TERM`, `term` or `15`. Returns `None` for an unknown signal.
 pub fn number(name: &str) -> Option<i32> {
     let name = name.trim().to_ascii_uppercase();
     if let Ok(number) = name.parse::<i32>() {
@@ -17,12 +18,12 @@ pub fn number(name: &str) -> Option<i32> {
         return (REAL_TIME.0..=REAL_TIME.1).contains(&number).then_some(number);
     }
     let full = if name.starts_with("SIG") { name } else { format!("SIG{name}") };
-    // Docker's images and Nomad's jobs use both spellings.
+    // `SIGIOT` is an alias that Docker images and Nomad jobs use.
     let full = if full == "SIGIOT" { "SIGABRT".to_owned() } else { full };
     Signal::from_str(&full).ok().map(|signal| signal as i32)
 }
 
-/// `RTMIN+3`, which ends systemd in a container, or `RTMAX-2`.
+/// Parses `RTMIN+3`, which stops systemd in a container, or `RTMAX-2`.
 fn real_time(name: &str) -> Option<i32> {
     let (from, rest) = match (name.strip_prefix("RTMIN"), name.strip_prefix("RTMAX")) {
         (Some(rest), _) => (REAL_TIME.0, rest),

@@ -1,8 +1,9 @@
-//! ◇ Whom the files of this node's tasks name: an allocation is not ended while another task is still sent to it.
+//! Tracks which allocations the rendered templates on this node reference, so that an allocation is
+//! not stopped while another task still sends traffic to it.
 //!
 //! ```text
-//! old instance ends:  out of the catalogue ─▶ out of the file ─▶ its reader reloaded ─▶ shutdown_delay ─▶ signal
-//!                                                  (forgotten completes here) ┘
+//! deregistered ─▶ file rendered again ─▶ its task reloaded ─▶ shutdown_delay ─▶ kill signal
+//!                           (unreferenced completes here) ┘
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,16 +12,16 @@ use stead_model::AllocId;
 use stead_sys::ids;
 use tokio::sync::watch;
 
-/// What the files of a task are known to name.
+/// Allocations that the files of one task reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Named {
-    /// An earlier agent wrote them: it could be anybody.
+    /// The files come from the previous agent and may reference any allocation.
     Anybody,
-    /// The allocations of these instances of services.
+    /// The allocations of these service instances.
     Only(BTreeSet<AllocId>),
 }
 
-/// What all files of this node name, by who reads them. Clones are the same.
+/// References of all tasks on this node. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub struct Mentions(watch::Sender<BTreeMap<u64, Named>>);
 
@@ -31,24 +32,24 @@ impl Default for Mentions {
 }
 
 impl Mentions {
-    /// Completes when no task of this node is sent to `alloc` by its files.
+    /// Waits until no rendered file on this node references `alloc`.
     pub(crate) async fn forgotten(&self, alloc: &AllocId) {
         let names = |named: &Named| match named {
             Named::Anybody => true,
             Named::Only(allocs) => allocs.contains(alloc),
         };
         let mut all = self.0.subscribe();
-        // The sender is `self`.
+        // Cannot fail: `self` holds the sender.
         let _gone = all.wait_for(|all| !all.values().any(names)).await.is_err();
     }
 
-    /// A task with files.
+    /// Registers a task that has templates.
     pub(super) fn reader(&self) -> Reader {
         Reader { mentions: self.clone(), key: ids::random_u64() }
     }
 }
 
-/// A task whose files may name allocations, for as long as this lives.
+/// Holds one task's references until it is dropped.
 #[derive(Debug)]
 pub(super) struct Reader {
     mentions: Mentions,
@@ -56,7 +57,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Its files name these, and it has been told so.
+    /// Replaces the references. Call it after the task has been notified of the new files.
     pub(super) fn knows(&self, named: Named) {
         self.mentions.0.send_if_modified(|all| {
             let is_new = all.get(&self.key) != Some(&named);

@@ -1,26 +1,27 @@
-//! ◆ What follows for a task when templates of it have changed.
+//! Applies the `change_mode`, `splay` and `wait` settings of templates.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
 use stead_model::task::{ChangeScript, Template, WaitConfig};
 use stead_model::{Nanos, Steady};
 
-/// What follows.
+/// Effect of changed templates on their task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// It is stopped and started again, which makes all else needless.
+    /// Restart the task. This supersedes signals and scripts.
     Restart,
-    /// It goes on, and is told.
+    /// Notify the running task.
     Tell {
-        /// Signals by name, each sent once.
+        /// Signal names, each sent once.
         signals: BTreeSet<String>,
-        /// Scripts to run in it.
+        /// Scripts to run in the task.
         scripts: Vec<ChangeScript>,
     },
 }
 
 impl Change {
-    /// What follows of all that changed together.
+    /// Combines the change modes of templates that changed together.
     pub fn of<'a>(changed: impl IntoIterator<Item = &'a Template>) -> Self {
         let (mut signals, mut scripts) = (BTreeSet::new(), Vec::new());
         for template in changed {
@@ -37,13 +38,13 @@ impl Change {
     }
 }
 
-/// Nomad's `splay` where a job says nothing.
+/// Nomad's default `splay`.
 const DEFAULT_SPLAY: Nanos = Nanos::from_secs(5);
 
-/// How long to wait before it: a part, chosen by chance, of the longest splay among what changed.
+/// Returns a random delay up to the longest `splay` of the changed templates.
 ///
-/// Nomad waits so before everything. But a splay is there to keep the instances of a group from starting again all at once:
-/// where nobody asked for one, no other change is held back.
+/// Nomad applies the splay to every change. Its purpose is to keep the instances of a group from
+/// restarting together, so the default splay is applied only to such restarts.
 pub fn splay<'a>(
     changed: impl IntoIterator<Item = &'a Template>,
     what: &Change,
@@ -58,7 +59,7 @@ pub fn splay<'a>(
     Nanos(i64::try_from(random % within).unwrap_or(0))
 }
 
-/// A file that would be another, but is held back: changes come in bursts, and its `wait` asks to gather them.
+/// Debounce state of a changed template that its `wait` block holds back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gathering {
     digest: String,
@@ -67,12 +68,12 @@ pub struct Gathering {
 }
 
 impl Gathering {
-    /// The first change since the file was written.
+    /// Starts debouncing at the first change since the file was written.
     pub fn begin(digest: &str, now: Steady) -> Self {
         Self { digest: digest.to_owned(), since: now, last: now }
     }
 
-    /// What the file would hold now.
+    /// Records the latest rendered digest.
     pub fn note(&mut self, digest: &str, now: Steady) {
         if self.digest != digest {
             digest.clone_into(&mut self.digest);
@@ -80,8 +81,8 @@ impl Gathering {
         }
     }
 
-    /// When it is written: nothing has changed for `min`, or `max` has passed. Consul Template: `max` is four times `min`
-    /// unless it is given.
+    /// Returns the time to write the file: after `min` without changes, or `max` after the first
+    /// change. As in Consul Template, `max` defaults to four times `min`.
     pub fn ends(&self, wait: &WaitConfig) -> Steady {
         let min = wait.min.unwrap_or_default();
         let max = wait.max.unwrap_or_else(|| Nanos(min.0.saturating_mul(4)));
@@ -99,7 +100,7 @@ mod tests {
         let mut held = Gathering::begin("a", Steady(100));
         assert_eq!(held.ends(&wait), Steady(110));
         held.note("a", Steady(105));
-        assert_eq!(held.ends(&wait), Steady(110), "the same again is no change");
+        assert_eq!(held.ends(&wait), Steady(110), "an identical digest is not a change");
         held.note("b", Steady(109));
         assert_eq!(held.ends(&wait), Steady(119));
         held.note("c", Steady(118));

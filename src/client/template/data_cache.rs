@@ -1,4 +1,5 @@
-//! ◇ What the templates of a task have been told so far, and who tells the rest. Files are read when they are asked for.
+//! Caches the server data that a task's templates depend on, and serves it to the template engine.
+//! Files are read on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,17 +15,17 @@ use crate::fingerprint;
 use crate::task::interpolate::Names;
 use crate::upstream::{Asker, Question, Told};
 
-/// Answers by what was asked for.
+/// Latest result for each dependency.
 #[derive(Debug, Default)]
 pub(super) struct Knowledge {
     answers: BTreeMap<Dependency, Result<Told, String>>,
 }
 
 impl Knowledge {
-    /// Notes an answer. Returns whether it is another than before.
+    /// Stores a result. Returns whether it differs from the previous one.
     pub(super) fn note(&mut self, of: Dependency, answer: Result<Told, String>) -> bool {
         let answer = match (answer, self.answers.get(&of)) {
-            // What is known stays known while nobody can be asked: old news are better than none.
+            // Keep the stale value instead of an error.
             (Err(_), Some(Ok(_))) => return false,
             (answer, _) => answer,
         };
@@ -33,17 +34,17 @@ impl Knowledge {
         is_new
     }
 
-    /// Nobody wants to know it any more.
+    /// Drops a dependency that is no longer used.
     pub(super) fn forget(&mut self, of: &Dependency) {
         self.answers.remove(of);
     }
 
-    /// Whether somebody answered, if only that it cannot be told.
+    /// Returns whether there is a result, even an error.
     pub(super) fn has(&self, of: &Dependency) -> bool {
         self.answers.contains_key(of)
     }
 
-    /// The allocations behind the services that are known.
+    /// Returns the allocations behind all cached service instances.
     pub(super) fn instances(&self) -> BTreeSet<AllocId> {
         let known = self.answers.values().filter_map(|answer| match answer {
             Ok(Told::Service(instances)) => Some(instances),
@@ -58,14 +59,14 @@ impl Knowledge {
             None => Answer::NotYet,
             Some(Err(reason)) => Answer::Failed(reason.clone()),
             Some(Ok(told)) => pick(told).map_or_else(
-                || Answer::Failed("the servers answered another question".to_owned()),
+                || Answer::Failed("the servers returned a result of the wrong type".to_owned()),
                 Answer::Known,
             ),
         }
     }
 }
 
-/// What the servers are to be asked for the task `by`, if they are the ones who know.
+/// Returns the server query for a dependency, or `None` if it is local or in another region.
 pub(super) fn question(
     of: &Dependency,
     by: &Asker,
@@ -98,7 +99,7 @@ pub(super) fn question(
     }
 }
 
-/// What a template of one task can ask.
+/// Data source for the templates of one task.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct World<'a> {
     pub knowledge: &'a Knowledge,
@@ -110,14 +111,14 @@ pub(super) struct World<'a> {
 
 impl World<'_> {
     fn elsewhere<T>(&self, region: &str) -> Option<Answer<T>> {
-        let reason = format!("region `{region}` is not reached from region `{}`", self.region);
+        let reason = format!("region `{region}` is not reachable from region `{}`", self.region);
         (region != self.region).then_some(Answer::Failed(reason))
     }
 }
 
 impl Known for World<'_> {
     fn environment(&self, name: &str) -> Option<String> {
-        // Nomad: a template also finds here what `${attr.…}` and its like stand for in the job.
+        // As in Nomad, `env` also resolves node variables such as `attr.kernel.name`.
         let names = Names { node: self.node, region: self.region, env: self.environment };
         let known = || names.value(name).map(str::to_owned);
         self.environment.get(name).cloned().or_else(known)

@@ -1,4 +1,4 @@
-//! ◇ Files that templates read: tells when one has changed, by inotify(7).
+//! Watches the files that templates read, using inotify(7).
 
 use std::io;
 use std::path::Path;
@@ -10,23 +10,25 @@ use stead_sys::inotify::{Wanted, Watch, Watched};
 
 use super::paths::Place;
 
-/// Most files that a task's templates may read and have watched.
+/// Maximum number of watched files per task.
 const MOST: usize = 256;
 
-/// The files that are watched.
+/// Watched files of one task.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     known: Vec<File>,
-    /// Made when there is a file: the kernel gives each user a hundred or so.
+    /// Created with the first file, because the kernel allows only 128 inotify instances per user
+    /// by default.
     watches: Option<Watches>,
 }
 
-/// Two kinds of directories on the way to files: what is wanted of one replaces what was wanted of it before.
+/// Two inotify instances. Adding a watch replaces the directory's previous event mask, and one
+/// directory can have both roles.
 #[derive(Debug)]
 struct Watches {
-    /// Directories of the files.
+    /// Directories that contain a watched file.
     last: Watch,
-    /// Directories above those.
+    /// Their ancestor directories.
     above: Watch,
 }
 
@@ -39,7 +41,7 @@ impl Watches {
         if step.is_last { &self.last } else { &self.above }
     }
 
-    /// Completes when something was seen. May be dropped.
+    /// Waits for any event. Cancel safe.
     async fn changed(&self) -> io::Result<()> {
         tokio::select! {
             seen = self.last.changed() => seen,
@@ -49,7 +51,8 @@ impl Watches {
 }
 
 impl Files {
-    /// Watches a file, from now on. Returns whether that is new: what the file held until now may be old.
+    /// Starts watching a file. Returns whether it is newly watched, in which case an earlier read
+    /// may be stale.
     pub(super) fn add(&mut self, place: Place) -> bool {
         if self.known.iter().any(|file| file.place == place) {
             return false;
@@ -61,7 +64,8 @@ impl Files {
             }
             Err(error) => {
                 let path = place.base.join(place.path);
-                tracing::warn!(path = %path.display(), %error, "a file that a template reads is not watched; it is read again with the next news of anything else");
+                tracing::warn!(path = %path.display(), %error, "failed to watch a file that a template reads; it is reread only when another \
+                 dependency changes");
                 false
             }
         }
@@ -69,7 +73,7 @@ impl Files {
 
     fn watch(&mut self, place: Place) -> io::Result<File> {
         if self.known.len() >= MOST {
-            return Err(io::Error::other(format!("no more than {MOST} files are watched")));
+            return Err(io::Error::other(format!("limit of {MOST} watched files reached")));
         }
         let watches = match self.watches.take() {
             Some(watches) => watches,
@@ -82,7 +86,7 @@ impl Files {
         Ok(file)
     }
 
-    /// Completes when one of them is another than before; never while there is none. May be dropped.
+    /// Waits until a watched file changes, or forever if there is none. Cancel safe.
     pub(super) async fn changed(&mut self) {
         loop {
             let Some(watches) = self.watches.as_ref().filter(|_| !self.known.is_empty()) else {
@@ -90,7 +94,7 @@ impl Files {
             };
             let seen = watches.changed().await;
             if let Err(error) = seen {
-                tracing::warn!(%error, "the files that templates read are not watched any more");
+                tracing::warn!(%error, "inotify failed; files that templates read are no longer watched");
                 (self.known, self.watches) = (Vec::new(), None);
                 return;
             }
@@ -100,15 +104,15 @@ impl Files {
         }
     }
 
-    /// Follows all files to where they are now. Returns whether one is another than before.
+    /// Resolves all paths again. Returns whether any file has changed.
     fn look(&mut self) -> bool {
         let Some(watches) = &self.watches else { return false };
         let before: Vec<Step> = self.known.iter().flat_map(|file| file.way.clone()).collect();
         let mut is_news = false;
         self.known.retain_mut(|file| {
             if let Err(error) = file.follow(watches) {
-                // Whoever still reads it adds it again.
-                tracing::debug!(%error, "a file that a template reads is lost");
+                // The next render adds it again if it is still needed.
+                tracing::debug!(%error, "lost the watch on a file that a template reads");
                 is_news = true;
                 return false;
             }
@@ -126,18 +130,18 @@ impl Files {
     }
 }
 
-/// Which file it is, how long, and when it was written; nothing while there is none.
+/// Inode, size and modification time, or `None` if the file does not exist.
 type Stamp = Option<(u64, i64, i64, i64)>;
 
 #[derive(Debug)]
 struct File {
     place: Place,
     stamp: Stamp,
-    /// The directories on the way to it.
+    /// Watched directories along its path.
     way: Vec<Step>,
 }
 
-/// A directory on the way to a file.
+/// A watched directory on the path to a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Step {
     watched: Watched,
@@ -145,14 +149,14 @@ struct Step {
 }
 
 impl File {
-    /// Watches the directories that lead to the file by now, as far as they are there: each of them can be made, or replaced
-    /// by another, which takes the file with it. From the top down, so that nothing changes unseen.
+    /// Watches every existing directory on the file's path, since each can be created or replaced.
+    /// Watches are added from the top down, so that no change is missed.
     fn follow(&mut self, watches: &Watches) -> io::Result<()> {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let base = open(&self.place.base, flags, Mode::empty())?;
         let replaced =
             Wanted::IN_CREATE | Wanted::IN_DELETE | Wanted::IN_MOVED_FROM | Wanted::IN_MOVED_TO;
-        // Not when the file is made: it is empty then.
+        // Not `IN_CREATE`: the file is still empty then.
         let written = Wanted::IN_CLOSE_WRITE
             | Wanted::IN_DELETE
             | Wanted::IN_MOVED_FROM
@@ -161,7 +165,7 @@ impl File {
         self.way.clear();
         for (above, path) in parents.into_iter().enumerate().rev() {
             let path = Path::new(".").join(path);
-            // Where there is no more to follow, its making is seen.
+            // If a directory is missing, the watch on its parent sees its creation.
             let Ok(dir) = open_beneath(&base, &path, flags, Mode::empty()) else { break };
             let watched = match above {
                 0 => watches.last.add(&dir, written)?,
@@ -188,7 +192,7 @@ mod tests {
 
     use super::*;
 
-    /// Waits for a change that was made. A minute is no measure: without an end, a change that is missed would be none.
+    /// Waits for a change. The generous timeout only turns a missed change into a failure.
     async fn change(files: &mut Files) {
         tokio::time::timeout(Duration::from_mins(1), files.changed()).await.unwrap();
     }
@@ -219,7 +223,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = |path: &str| dir.path().join(path);
         let mut files = watched(&dir, "local/conf/app.conf");
-        // Made only now.
+        // The directories are created after the watch.
         create_dir(at("local")).unwrap();
         create_dir(at("local/conf")).unwrap();
         write(at("local/conf/app.conf"), "one").unwrap();
@@ -234,7 +238,7 @@ mod tests {
             write(at("local/conf/app.conf"), format!("{text}, changed")).unwrap();
             change(&mut files).await;
         }
-        // The same further up.
+        // Replace an ancestor directory.
         rename(at("local"), at("away")).unwrap();
         change(&mut files).await;
         rename(at("away"), at("local")).unwrap();

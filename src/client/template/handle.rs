@@ -1,4 +1,4 @@
-//! ◇ The templates of a task, as others see them.
+//! Handle of a task's template runner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::alloc::health;
 
-/// The variables that templates give to their task's environment, or why there are none.
+/// Environment variables from `env` templates, or the render error.
 pub(super) type Rendered = Result<BTreeMap<String, String>, String>;
 
-/// The templates of a task. Clones are the same ones.
+/// Handle of a template runner. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Templates {
     pub(super) requests: mpsc::Sender<oneshot::Sender<Rendered>>,
@@ -19,24 +19,24 @@ pub(crate) struct Templates {
     pub(super) health: watch::Receiver<Looked>,
 }
 
-/// How the templates are, and which change of the allocation they are of.
+/// Render status, with the `AllocModifyIndex` that it refers to.
 pub(crate) type Looked = (Index, health::Templates);
 
 impl Templates {
-    /// How they are.
+    /// Subscribes to the render status.
     pub(crate) fn health(&self) -> watch::Receiver<Looked> {
         self.health.clone()
     }
 
-    /// Renders all of them, and waits until everything is known that they need. From then on they are watched.
+    /// Renders all templates, waiting for their dependencies. They are watched from then on.
     pub(crate) async fn render(&self) -> Rendered {
         let (reply, rendered) = oneshot::channel();
-        // Whoever does not take it has ended, and the answer says so.
+        // If the runner has exited, the reply channel reports that.
         drop(self.requests.send(reply).await);
-        rendered.await.unwrap_or_else(|_| Err("the agent stops".to_owned()))
+        rendered.await.unwrap_or_else(|_| Err("the agent is stopping".to_owned()))
     }
 
-    /// The servers changed the allocation in place: its templates may read differently.
+    /// Passes on an in-place update, which may change the templates.
     pub(crate) fn update(&self, alloc: &Arc<Allocation>) {
         self.alloc.send_replace(Arc::clone(alloc));
     }

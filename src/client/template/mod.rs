@@ -1,17 +1,17 @@
-//! ◇ Templates of a task: rendered before it starts, and again whenever something that they read has changed.
+//! Renders the templates of a task before it starts, and again whenever their dependencies change.
 //!
 //! ```text
-//!  task runner ──render──▶ runner ◇ ──asks what is read──▶ servers        (one long question for each thing, no polling)
-//!       ▲                    │  ▲───────── knowledge ◇ ◀──answers──┘
-//!       │                    ├── sink ◇     files, whole or not at all, never outside the allocation
-//!       └─restart, signal────┴── change ◆   what follows for the task; script ◇ runs in it
+//!  task runner ──render──▶ runner ──one blocking query per dependency──▶ servers
+//!       ▲                    │  ▲──────────── data_cache ◀──results────────┘
+//!       │                    ├── sink          atomic writes, confined to the allocation
+//!       └─restart, signal────┴── change_mode   effect on the task; script runs inside it
 //! ```
 //!
-//! `wait` gathers changes, `files` watches what templates read of the task's own, and `mentions` holds the end of an
-//! allocation back until nobody here is sent to it any more.
+//! The `wait` block debounces changes. `file_watch` watches the files that templates read.
+//! `alloc_refs` delays stopping an allocation until no template on this node references it.
 //!
-//! What was written last is journaled with the task, after the task has been told of it: an agent that comes back renders
-//! again, compares, and tells the task what it missed.
+//! The digests of the rendered files are journaled after the task has been notified. A restarted
+//! agent renders again, compares the digests, and delivers any change that the task missed.
 
 pub mod alloc_refs;
 pub mod change_mode;

@@ -1,25 +1,26 @@
-//! ◆ Where a path that a template names is on the node.
+//! Resolves template and artifact paths to locations on the host.
+//! Pure: no I/O, clock or randomness.
 
 use std::path::{Component, Path, PathBuf};
 
 use stead_driver::TaskDirs;
 
-/// A directory that tasks can write into, and a path below it.
+/// A path beneath a directory that tasks can write to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// The task's directory, or what its group shares.
+    /// The task directory or the shared allocation directory.
     pub base: PathBuf,
-    /// Below it. It may still hold `..`: whoever opens it refuses to be led out.
+    /// Path relative to `base`. It may contain `..`, so it must be opened with `open_beneath`.
     pub path: PathBuf,
 }
 
-/// Finds the place of `path`, which is relative to the task's directory or begins like one of the directories that the task
-/// sees: on the host, or in a root of its own.
+/// Resolves `path`. It is either relative to the task directory, or starts with one of the task's
+/// directories as seen on the host or in a container.
 pub fn of(path: &str, dirs: &TaskDirs) -> Place {
     let path = Path::new(path);
     let shared = |path: &Path| Place { base: dirs.shared.clone(), path: path.to_path_buf() };
     let own = |path: &Path| Place { base: dirs.task.clone(), path: path.to_path_buf() };
-    // The deeper directory first: one is within the other only by a strange name.
+    // Try the task directory first. The two overlap only if a task has an unusual name.
     if let Ok(rest) = path.strip_prefix(&dirs.task) {
         return own(rest);
     }

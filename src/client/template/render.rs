@@ -1,4 +1,4 @@
-//! ◇ What all templates of a task come to, from what is known at one moment.
+//! One render pass over the templates of a task, using the cached dependency values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,47 +17,47 @@ use super::paths::{self, Place};
 use super::sink::{self, Access};
 use crate::task::interpolate::Names;
 
-/// Names of missing things that are told at once.
+/// Maximum number of missing dependencies listed in a task event.
 const NAMED: usize = 3;
 
-/// Where and when templates are rendered.
+/// Inputs of a render pass.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scene<'a> {
     pub world: World<'a>,
     pub alloc: &'a Allocation,
     pub task: &'a str,
     pub now: Timestamp,
-    /// What the files held when they were written last, as digests by destination.
+    /// Digests of the files as last written, by destination.
     pub told: &'a BTreeMap<String, String>,
-    /// Functions that the node's owner refuses.
+    /// Template functions that are disabled on this node.
     pub denied: &'a [String],
 }
 
-/// A file to be written.
+/// A rendered file that is ready to be written.
 #[derive(Debug)]
 pub(super) struct File {
-    /// As the job names it.
+    /// `destination` of its template, before interpolation.
     pub named: String,
-    /// The same with everything filled in.
+    /// Interpolated destination of this file.
     pub destination: String,
     pub place: Place,
     pub access: Access,
     pub bytes: Vec<u8>,
     pub digest: String,
-    /// What it adds to the task's environment.
+    /// Variables that it adds to the task's environment.
     pub environment: Vec<(String, String)>,
-    /// The time that it tells, if it does.
+    /// Render time, if the output depends on the clock.
     dated: Option<Timestamp>,
 }
 
 impl File {
-    /// One that a template writes beside its own.
+    /// Builds an additional file that a template requested with `writeToFile`.
     fn beside(template: &Template, side: SideFile, scene: &Scene<'_>) -> Result<Self, String> {
         let World { environment, dirs, region, node, .. } = scene.world;
         let destination = Names { node, region, env: environment }.fill(&side.path);
         let number = |name: &str, find: fn(&str) -> Option<u32>| {
             let known =
-                || find(name).ok_or_else(|| format!("{destination}: nobody here is `{name}`"));
+                || find(name).ok_or_else(|| format!("{destination}: unknown user or group `{name}`"));
             (!name.is_empty()).then(known).transpose()
         };
         let access = Access {
@@ -79,12 +79,12 @@ impl File {
 
     pub(super) fn write(&self) -> io::Result<()> {
         sink::write(&self.place, &self.bytes, self.access)?;
-        // By that the next rendering knows that nothing but the time is new.
+        // The next pass renders again at this time, to detect that only the clock has changed.
         self.dated.map_or(Ok(()), |time| sink::date(&self.place, time))
     }
 }
 
-/// A file that could not be rendered this time.
+/// A file whose template could not be rendered in this pass.
 #[derive(Debug)]
 pub(super) struct Stale {
     pub destination: String,
@@ -93,8 +93,8 @@ pub(super) struct Stale {
 }
 
 impl Stale {
-    /// What the file as it is adds to the task's environment; none when it is not there as it was written: a power cut may have
-    /// left a part of it.
+    /// Returns the variables that the existing file adds to the environment. Returns `None` if the
+    /// file does not match `digest`, for example after a power loss.
     pub(super) fn environment(&self, digest: &str) -> Option<Vec<(String, String)>> {
         let bytes =
             sink::read(&self.place).ok().filter(|bytes| Digest::of(bytes).hex() == digest)?;
@@ -105,17 +105,18 @@ impl Stale {
     }
 }
 
-/// What came of it.
+/// Result of a render pass.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     pub files: Vec<File>,
-    /// Those for which something is missing, or wrong.
+    /// Templates with a missing dependency or an error.
     pub stale: Vec<Stale>,
-    /// What somebody has to make before the templates make sense.
+    /// Dependencies that do not exist yet.
     pub missing: BTreeSet<String>,
     pub failures: Vec<String>,
     pub reads: BTreeSet<Dependency>,
-    /// Of those, what the job itself says to read. The text of other templates is a file, which the task may have written.
+    /// The dependencies of templates embedded in the job. Other templates come from files, which
+    /// the task may have written.
     pub of_job: BTreeSet<Dependency>,
 }
 
@@ -149,7 +150,7 @@ impl Round {
             read.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).map_err(|error| {
                 let is_elsewhere = error.kind() == io::ErrorKind::NotFound && path.starts_with('/');
                 let where_to =
-                    if is_elsewhere { ", looked for below the task's own directory" } else { "" };
+                    if is_elsewhere { " (absolute paths are resolved within the task directory)" } else { "" };
                 format!("source `{path}`: {error}{where_to}")
             })
         };
@@ -171,7 +172,7 @@ impl Round {
         {
             let same = at(then);
             if same.output.as_ref().is_ok_and(|bytes| Digest::of(bytes).hex() == *told) {
-                // Time alone is no news.
+                // Only the clock has changed, so keep the previous output.
                 (rendering, now) = (same, then);
             }
         }
@@ -183,7 +184,8 @@ impl Round {
         self.reads.extend(reads());
         let mut awaited: Vec<String> = rendering.reads.awaited().map(ToString::to_string).collect();
         if rendering.output.is_err() {
-            // Such as the first instance of none. Nomad: fails the task.
+            // An empty service may have caused the error, as in indexing its first instance. Wait
+            // for it, where Nomad fails the task.
             awaited.extend(rendering.reads.iter().filter_map(|(of, _)| empty(of, scene)));
         }
         if !awaited.is_empty() {
@@ -201,7 +203,8 @@ impl Round {
         }
     }
 
-    /// Files that no other template writes, nor this one twice: each would undo what the other did.
+    /// Rejects a destination that is written twice in one pass, because the writes would overwrite
+    /// each other.
     fn once(&self, files: Vec<File>) -> Result<Vec<File>, String> {
         let mut known: BTreeSet<&str> =
             self.files.iter().map(|file| file.destination.as_str()).collect();
@@ -211,7 +214,8 @@ impl Round {
         }
     }
 
-    /// Whether a file that a stale template wrote beside its own is not there any more as it was written. Reads them.
+    /// Returns whether a template is stale and a `writeToFile` output from an earlier pass is
+    /// missing or modified. Reads those files.
     pub(super) fn lacks_beside(&self, told: &BTreeMap<String, String>, dirs: &TaskDirs) -> bool {
         let is_own = |path: &str| {
             self.files.iter().any(|file| file.destination == path)
@@ -225,12 +229,12 @@ impl Round {
         !self.stale.is_empty() && beside.any(is_lost)
     }
 
-    /// What each file holds, by destination.
+    /// Returns the digest of each file, by destination.
     pub(super) fn digests(&self) -> BTreeMap<String, String> {
         self.files.iter().map(|file| (file.destination.clone(), file.digest.clone())).collect()
     }
 
-    /// The task's own files that templates read.
+    /// Returns the files that the templates read.
     pub(super) fn files_read<'a>(&'a self, dirs: &'a TaskDirs) -> impl Iterator<Item = Place> + 'a {
         self.reads.iter().filter_map(|of| match of {
             Dependency::File(path) => Some(paths::of(path, dirs)),
@@ -243,7 +247,7 @@ impl Round {
         })
     }
 
-    /// What is wrong, for people.
+    /// Returns the message for a task event, if a template failed or dependencies are missing.
     pub(super) fn trouble(&self) -> Option<String> {
         if let Some(failure) = self.failures.first() {
             return Some(format!("Template failed: {failure}"));
@@ -257,7 +261,8 @@ impl Round {
     }
 }
 
-/// The files that come of a rendering, the template's own last: who is told of it finds the others.
+/// Builds the files of one rendered template. Its own file comes last, so that a watcher of that
+/// file finds the others in place.
 fn finished(
     template: &Template,
     rendering: Rendering,
@@ -281,7 +286,7 @@ fn finished(
     Ok(files)
 }
 
-/// A service that was read and has no instance, as people know it.
+/// Returns the name of a service dependency that has no instances.
 fn empty(of: &Dependency, scene: &Scene<'_>) -> Option<String> {
     let Dependency::Service(name, region) = of else { return None };
     let known = scene.world.service(name, region.as_deref());
@@ -305,7 +310,7 @@ fn access(template: &Template) -> Access {
 }
 
 fn settings(number: usize, template: &Template, scene: &Scene<'_>) -> Settings {
-    // The same for as long as the task is this one, so that a template's random parts do not change by themselves.
+    // The seed is constant for a task, so that random values do not change between passes.
     let seed = format!("{}/{}/{}/{number}", scene.world.node.secret_id, scene.alloc.id, scene.task);
     Settings {
         delimiters: (template.left_delim.clone(), template.right_delim.clone()),

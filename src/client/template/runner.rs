@@ -1,4 +1,5 @@
-//! ◇ Acts for the templates of one task: waits for an answer, a request or a time, renders, writes, tells the task.
+//! Event loop for the templates of one task: watches their dependencies, renders and writes the
+//! files, and notifies the task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,16 +33,16 @@ use crate::task::restart::Ending;
 use crate::task::signal;
 use crate::upstream::{self, Asker, Question, Told};
 
-/// A start may wait for this long before people are told what it waits for.
+/// Time a template error must persist before it is reported as a task event.
 const PATIENCE: Nanos = Nanos::from_secs(3);
 
-/// Most services and variables that a task's templates may read.
+/// Maximum number of services and variables that a task's templates may read.
 const QUESTIONS: usize = 1000;
 
-/// A process may be older than the record of its start by this.
+/// Maximum delay between the start of a process and its recorded start time.
 const NOTED: Nanos = Nanos(100_000_000);
 
-/// Whose templates they are.
+/// Arguments of a template runner.
 pub(crate) struct Start {
     pub site: Arc<Site>,
     pub alloc: Arc<Allocation>,
@@ -49,9 +50,9 @@ pub(crate) struct Start {
     pub attached: watch::Receiver<Arc<Attached>>,
     pub view: watch::Receiver<View>,
     pub orders: mpsc::WeakSender<Order>,
-    /// Told when their health changes.
+    /// Notified when the render status changes.
     pub changed: Arc<Notify>,
-    /// What each template had written when the task was last told, as digests by destination.
+    /// Digests of the files that the task was last notified of, by destination.
     pub told: BTreeMap<String, String>,
 }
 
@@ -64,44 +65,44 @@ struct Heard {
 
 struct Runner {
     start: Start,
-    /// The allocation as the servers last changed it.
+    /// Latest version of the allocation.
     newest: watch::Receiver<Arc<Allocation>>,
     templates: Vec<Template>,
-    /// Those that are rendered once, and read differently since.
+    /// `once` templates that an in-place update has changed.
     renewed: BTreeSet<String>,
-    /// Files that are held back, by destination, and when the next is written.
+    /// Files held back by their `wait` block, by destination.
     gathering: BTreeMap<String, Gathering>,
     gathered: Option<Steady>,
-    /// What templates read of the task's own files.
+    /// Files that the templates read.
     files: Files,
     mention: Reader,
-    /// Scripts that run once, when the task has started.
+    /// Scripts with `run_on_first_render`.
     first: Vec<ChangeScript>,
-    /// What the journal has of `start.told`.
+    /// Digests as last sent to the journal.
     journaled: BTreeMap<String, String>,
     knowledge: Knowledge,
     asked: BTreeSet<Dependency>,
-    /// What the templates read when they were rendered last.
+    /// Dependencies of the last render pass.
     reads: BTreeSet<Dependency>,
     answers: FuturesUnordered<BoxFuture<'static, Heard>>,
     acts: FuturesUnordered<BoxFuture<'static, ()>>,
-    /// Ends the acts that tell the task of changes.
+    /// Cancels pending notifications.
     moot: Stop,
-    /// Whoever starts the task.
+    /// Reply channel of a task that is waiting to start.
     waiting: Option<oneshot::Sender<Rendered>>,
-    /// Whether the task is to hear of changes.
+    /// Whether changes are delivered to the task.
     is_watching: bool,
-    /// What the task is to be told next, and when the last of that was written.
+    /// Changed templates that the task has not been notified of.
     untold: Vec<Template>,
     written: Timestamp,
-    /// What is wrong at the moment, and what people were told of it last.
+    /// Current render error.
     trouble: Option<String>,
     health: watch::Sender<Looked>,
     complained: Option<String>,
     wake: Option<Steady>,
 }
 
-/// Begins to act for the templates of a task; none when it has none.
+/// Spawns the runner. Returns `None` if the task has no templates.
 pub(crate) fn run(start: Start, tasks: &Tasks) -> Option<Templates> {
     let task = start.alloc.group()?.task(&start.task)?;
     let templates = task.templates.clone();
@@ -148,7 +149,7 @@ pub(crate) fn run(start: Start, tasks: &Tasks) -> Option<Templates> {
 
 impl Runner {
     async fn run(mut self, mut requests: mpsc::Receiver<oneshot::Sender<Rendered>>, stop: Stop) {
-        // A task that an earlier agent started hears of what changed meanwhile, once its network is known.
+        // A recovered task receives the changes that it missed, once its network is known.
         let mut resumes = self.start.view.borrow().running;
         loop {
             let is_news = tokio::select! {
@@ -157,17 +158,18 @@ impl Runner {
                 request = requests.recv() => match request {
                     Some(reply) => {
                         (self.waiting, resumes) = (Some(reply), false);
-                        // A task that starts again has what it was to be told of.
+                        // A restarting task reads the new files, so pending notifications are
+                        // obsolete.
                         std::mem::take(&mut self.moot).cancel();
                         self.untold.clear();
                         true
                     }
                     None => return,
                 },
-                // A stream gives up nothing when it is not polled to its end.
+                // Cancel safe: `FuturesUnordered` keeps its pending futures.
                 Some(heard) = self.answers.next() => {
                     let mut is_new = self.hear(heard);
-                    // What came together is one change.
+                    // Batch the results that arrived together.
                     while let Some(Some(heard)) = self.answers.next().now_or_never() {
                         is_new |= self.hear(heard);
                     }
@@ -203,12 +205,12 @@ impl Runner {
         }
     }
 
-    /// Has the journal keep what the task knows, once it was told of everything. Not before: an agent that ends in between
-    /// tells it again. Allocations that only its old files named may end now.
+    /// Journals the digests and releases old references once the task has been notified. An agent
+    /// that exits earlier repeats the notification.
     async fn remember(&mut self) {
         let is_running = self.start.view.borrow().running;
         if !is_running {
-            // Whatever it was being told does not matter any more.
+            // A stopped task references nothing.
             self.mention.knows(Named::Only(BTreeSet::new()));
         }
         if !self.acts.is_empty() || !self.untold.is_empty() {
@@ -223,7 +225,7 @@ impl Runner {
         }
     }
 
-    /// Takes the templates as the servers have them now.
+    /// Applies an in-place update.
     fn renew(&mut self) {
         let alloc = Arc::clone(&self.newest.borrow_and_update());
         if let Some(task) = alloc.group().and_then(|group| group.task(&self.start.task)) {
@@ -235,7 +237,7 @@ impl Runner {
         self.start.alloc = alloc;
     }
 
-    /// Runs what is to run once in a task that has just started.
+    /// Runs the `run_on_first_render` scripts once the task has started.
     fn run_first(&mut self) {
         if self.first.is_empty() || !self.start.view.borrow_and_update().running {
             return;
@@ -257,8 +259,8 @@ impl Runner {
         self.knowledge.note(of, answer)
     }
 
-    /// Asks for the next news of something. Servers that are away are asked again; a refusal is an answer, and may
-    /// change.
+    /// Starts the next blocking query for a dependency. A rejection is a result, and is retried
+    /// slowly.
     fn ask(&mut self, of: Dependency, question: Question, after: Index, was_refused: bool) {
         let site = Arc::clone(&self.start.site);
         let node = site.node.borrow().id.clone();
@@ -282,10 +284,10 @@ impl Runner {
         }));
     }
 
-    /// Renders everything, and does what follows.
+    /// Renders the templates and acts on the result.
     fn look(&mut self) {
         self.gathered = None;
-        // Nothing is written for a task that is over: its secrets are not in memory any more, but on the disk.
+        // Never write for a dead task: its secrets directory is no longer a tmpfs.
         self.is_watching &= self.start.view.borrow().state.state != TaskPhase::Dead;
         if self.waiting.is_none() && !self.is_watching {
             return;
@@ -310,13 +312,13 @@ impl Runner {
             self.waiting.is_some() || !template.once || self.renewed.contains(&template.dest_path)
         };
         if self.waiting.is_none() && self.templates.iter().any(|one| one.change_script.is_some()) {
-            // Its script is likely to run as soon as the file is there.
+            // A change script is likely to run soon.
             site.drivers.expect_starts();
         }
         let due = || self.templates.iter().enumerate().filter(is_due);
         let render = || at_length(|| Round::render(due(), &scene));
         let mut round = render();
-        // Once more after a file is watched: it may have changed before.
+        // Render again after adding a watch, because the file may have changed before.
         while round.files_read(&dirs).map(|file| self.files.add(file)).fold(false, |a, b| a | b) {
             round = render();
         }
@@ -334,7 +336,7 @@ impl Runner {
             .collect();
         self.reads.clone_from(&round.reads);
         if self.asked.len() + questions.len() > QUESTIONS {
-            let text = format!("they read more than {QUESTIONS} services and variables");
+            let text = format!("more than {QUESTIONS} services and variables are read");
             self.answer(Err(format!("Template failed: {text}")));
             round.failures.insert(0, text);
         } else {
@@ -352,8 +354,8 @@ impl Runner {
         }
     }
 
-    /// What files that stay as they are add to the environment, if all that could not be rendered are there from before: a task
-    /// that runs is not ended by what happens to its templates, so it is not when it starts again.
+    /// Returns the variables from the existing files of stale templates, if all are intact. A
+    /// template error does not stop a running task, so it must not prevent its restart either.
     fn kept(&self, round: &Round, dirs: &TaskDirs) -> Option<BTreeMap<String, String>> {
         if round.lacks_beside(&self.start.told, dirs) {
             return None;
@@ -366,11 +368,11 @@ impl Runner {
         Some(environment)
     }
 
-    /// The task waits for its files.
+    /// Handles a render pass while the task is waiting to start.
     fn begin(&mut self, round: &Round, dirs: &TaskDirs) {
         let is_asked = |of: &&Dependency| self.asked.contains(*of) && !self.knowledge.has(of);
         if self.wake.is_some() && round.reads.iter().any(|of| is_asked(&of)) {
-            // Old files are for when nobody tells what is new.
+            // Fall back to old files only if the servers do not respond.
             return;
         }
         let Some(kept) = self.kept(round, dirs) else {
@@ -386,7 +388,7 @@ impl Runner {
         let mut environment = kept;
         for file in &round.files {
             if let Err(error) = file.write() {
-                self.answer(Err(format!("template `{}`: write: {error}", file.destination)));
+                self.answer(Err(format!("failed to write template `{}`: {error}", file.destination)));
                 return;
             }
             environment.extend(file.environment.clone());
@@ -398,15 +400,15 @@ impl Runner {
 
     fn answer(&mut self, rendered: Rendered) {
         if let Some(waiting) = self.waiting.take() {
-            // Whoever started the task may have given up.
+            // The start may have been cancelled.
             drop(waiting.send(rendered));
         }
     }
 
-    /// The task runs, or will again: it hears of what is different from what it knows. Gives why a file could not be written.
+    /// Writes the changed files of a started task. Returns the write error, if any.
     fn follow(&mut self, round: &Round) -> Option<String> {
         let (mut changed, mut unwritten): (Vec<Template>, _) = (Vec::new(), None);
-        // What is no longer written is not waited for.
+        // Stop debouncing files that are no longer rendered.
         self.gathering.retain(|path, _| round.files.iter().any(|file| file.destination == *path));
         for file in &round.files {
             self.renewed.remove(&file.named);
@@ -418,7 +420,7 @@ impl Runner {
                 continue;
             }
             if let Err(error) = file.write() {
-                let text = format!("template `{}`: write: {error}", file.destination);
+                let text = format!("failed to write template `{}`: {error}", file.destination);
                 tracing::warn!(alloc = %self.start.alloc.id, task = %self.start.task, "{text}");
                 unwritten = Some(text);
                 let again = context::steady().plus(PATIENCE);
@@ -426,7 +428,7 @@ impl Runner {
                 continue;
             }
             self.start.told.insert(file.destination.clone(), file.digest.clone());
-            // Once for all its files.
+            // Notify once per template, not once per file.
             if !changed.iter().any(|known| known.dest_path == file.named) {
                 let template = self.templates.iter().find(|one| one.dest_path == file.named);
                 changed.extend(template.cloned());
@@ -442,7 +444,8 @@ impl Runner {
         unwritten
     }
 
-    /// Tells the task of what was written, one after another: of two reloads at once, the older could have the last word.
+    /// Starts the next notification. They run one at a time, so that an older reload cannot finish
+    /// last.
     fn tell_next(&mut self) {
         if !self.acts.is_empty() || self.untold.is_empty() {
             return;
@@ -458,7 +461,7 @@ impl Runner {
             let told = async {
                 tokio::time::sleep(splay.to_std()).await;
                 starts(&mut view).await;
-                // It has the new files if it started after them. Its environment is older.
+                // A process started after the write has the new files, but not the new environment.
                 if is_environment || !started_after(&view, written) {
                     tell(what, &view, &orders).await;
                 }
@@ -467,7 +470,7 @@ impl Runner {
         }));
     }
 
-    /// Whether the file waits for more changes, as its template asks.
+    /// Returns whether the template's `wait` block holds the file back.
     fn is_held_back(&mut self, file: &File) -> bool {
         let template = self.templates.iter().find(|one| one.dest_path == file.named);
         let Some(wait) = template.and_then(|template| template.wait.as_ref()) else { return false };
@@ -484,7 +487,7 @@ impl Runner {
         true
     }
 
-    /// Remembers what is wrong. People are told when it has lasted, and once each time.
+    /// Records the render error. It is reported once, after it has persisted.
     fn set_trouble(&mut self, trouble: Option<String>) {
         let index = self.start.alloc.alloc_modify_index;
         let (known, health) = self.health.borrow().clone();
@@ -519,29 +522,29 @@ impl Runner {
     }
 }
 
-/// Tells the task's runner. One that has ended needs no orders.
+/// Sends a command to the task runner, unless that has exited.
 async fn order(orders: mpsc::WeakSender<Order>, order: Order) {
     if let Some(orders) = orders.upgrade() {
         drop(orders.send(order).await);
     }
 }
 
-/// Completes when a task that is being started runs: it got its environment before the change, perhaps long before, while its image
-/// was on its way.
+/// Waits until a starting task runs. It got its environment before the change, possibly before a
+/// long image pull.
 async fn starts(view: &mut watch::Receiver<View>) {
     let is_settled = |view: &View| view.running || view.report.stand != Stand::Pending;
-    // One that has ended is told nothing.
+    // An error means that the runner has exited.
     drop(view.wait_for(is_settled).await);
 }
 
-/// Whether the task's process is surely younger than `written`: when it started is noted a moment after.
+/// Returns whether the process certainly started after `written`.
 fn started_after(view: &watch::Receiver<View>, written: Timestamp) -> bool {
     let view = view.borrow();
     let started = view.handle.as_ref().and_then(TaskHandle::started_at).map(Timestamp);
     started.is_some_and(|started| started > written.plus(NOTED))
 }
 
-/// Does to the task what a change asks for. One that does not run finds the new files when it starts.
+/// Applies a change to a running task. A stopped task reads the new files when it starts.
 async fn tell(what: Change, view: &watch::Receiver<View>, orders: &mpsc::WeakSender<Order>) {
     if !view.borrow().running {
         return;

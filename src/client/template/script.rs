@@ -1,4 +1,4 @@
-//! ◇ Scripts that run in a task when a template has changed.
+//! Runs a template's `change_script` inside its task.
 
 use stead_driver::{ExecEvent, ExecRequest, TaskHandle};
 use stead_model::task::ChangeScript;
@@ -6,7 +6,8 @@ use stead_sys::error;
 
 use crate::task::event::Happening;
 
-/// Runs it and waits for its end. The event tells how it went; nothing of the script's output is kept.
+/// Runs the script to completion and returns the task event for its success or failure. Output is
+/// discarded.
 pub(super) async fn run(task: &TaskHandle, script: &ChangeScript) -> Result<Happening, Happening> {
     let ChangeScript { command, args, timeout, .. } = script;
     let words = args.join(" ");
@@ -17,7 +18,7 @@ pub(super) async fn run(task: &TaskHandle, script: &ChangeScript) -> Result<Happ
     };
     let ended = async {
         let mut session = task.exec(&request).await?;
-        // Its input stays open until the end: some shells take an end of input for an order to leave.
+        // Keep stdin open: some shells exit on EOF.
         while let Some(event) = session.output.next().await {
             if let ExecEvent::Exited(code) = event {
                 return Ok(code);
@@ -43,7 +44,8 @@ pub(super) async fn run(task: &TaskHandle, script: &ChangeScript) -> Result<Happ
             )))
         }
         Err(_) => Err(failed(format!(
-            "Template ran script {command} with arguments [{words}] on change but it did not end within {} s",
+            "Template ran script {command} with arguments [{words}] on change but it timed \
+             out after {} s",
             timeout.to_std().as_secs_f64()
         ))),
     }

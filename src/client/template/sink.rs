@@ -1,5 +1,7 @@
-//! ◇ Files that templates write and read. Tasks can write where they are, so nothing here is led out of the directory by a
-//! link, and a reader sees the old file or the new one, never a part.
+//! Reads and writes the files of templates.
+//!
+//! Tasks can write to the same directories, so no symlink may lead outside them. Writes are atomic:
+//! a reader sees either the old or the new file.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -16,10 +18,10 @@ use stead_sys::fs::{Resolve, explained, make_dirs, open_beneath, open_found};
 
 use super::paths::Place;
 
-/// No file that a template reads is longer.
+/// Maximum size of a file that a template reads.
 const LONGEST: u64 = 16 * 1024 * 1024;
 
-/// Whose the file is and what may be done with it.
+/// Mode and owner of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Access {
     pub mode: u32,
@@ -27,10 +29,10 @@ pub(crate) struct Access {
     pub gid: Option<u32>,
 }
 
-/// Replaces the file, and makes missing directories.
+/// Replaces the file atomically, creating missing directories.
 pub(crate) fn write(place: &Place, bytes: &[u8], access: Access) -> io::Result<()> {
     let name = place.path.file_name().ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidInput, "the destination names no file")
+        io::Error::new(io::ErrorKind::InvalidInput, "destination has no file name")
     })?;
     let flags = OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let base = open(&place.base, flags, Mode::empty())?;
@@ -39,30 +41,30 @@ pub(crate) fn write(place: &Place, bytes: &[u8], access: Access) -> io::Result<(
     make_dirs(base.as_fd(), parent, Resolve::Beneath).map_err(explained)?;
     let parent = open_beneath(&base, parent, flags, Mode::empty()).map_err(explained)?;
     let mut temporary = name.to_os_string();
-    // The same each time, so that what an agent that was killed left of it goes.
+    // A fixed name ensures that a file left by a killed agent is removed.
     temporary.push(".stead-new");
     let written = write_new(parent.as_fd(), &temporary, bytes, access)
         .and_then(|()| take_place(parent.as_fd(), &temporary, name));
     if written.is_err() {
-        // The name is ours alone; what is left of a failed attempt is of no use to anybody.
+        // Remove the partial file.
         unlinkat(&parent, temporary.as_os_str(), UnlinkatFlags::NoRemoveDir).unwrap_or_default();
     }
     written
 }
 
-/// Puts a new file where there may be an old one.
+/// Moves the new file into place.
 ///
-/// The two change places, and the old one goes then. ext4 would write out a file that is renamed over another, for programs
-/// that forget to sync (`auto_da_alloc`, ext4(5)), and that takes longer than all the rest. After a power cut every file is
-/// written anew before its task starts, or compared with what was written.
+/// An existing file is exchanged and then unlinked. A plain rename over it would make ext4 flush
+/// the data (`auto_da_alloc`, ext4(5)), which takes longer than everything else. Durability is not
+/// needed: after a power loss, each file is rewritten or verified before its task starts.
 fn take_place(parent: BorrowedFd<'_>, new: &OsStr, name: &OsStr) -> io::Result<()> {
     let swap = || renameat2(parent, new, parent, name, RenameFlags::RENAME_EXCHANGE);
     if swap().is_err() {
-        // Nothing is there, or the file system cannot.
+        // There is no old file, or the filesystem lacks `RENAME_EXCHANGE`.
         return Ok(renameat(parent, new, parent, name)?);
     }
     unlinkat(parent, new, UnlinkatFlags::NoRemoveDir).or_else(|error| {
-        // It was a directory.
+        // The destination was a directory, so undo the exchange.
         swap()?;
         Err(error.into())
     })
@@ -70,7 +72,7 @@ fn take_place(parent: BorrowedFd<'_>, new: &OsStr, name: &OsStr) -> io::Result<(
 
 fn write_new(parent: BorrowedFd<'_>, name: &OsStr, bytes: &[u8], access: Access) -> io::Result<()> {
     let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW;
-    // What an agent that was killed left of the same name is no file of anybody's.
+    // Remove any file left by a killed agent.
     unlinkat(parent, name, UnlinkatFlags::NoRemoveDir).unwrap_or_default();
     let secret = Mode::from_bits_truncate(0o600);
     let mut file = File::from(openat(parent, name, flags | OFlag::O_CLOEXEC, secret)?);
@@ -80,26 +82,26 @@ fn write_new(parent: BorrowedFd<'_>, name: &OsStr, bytes: &[u8], access: Access)
     Ok(())
 }
 
-/// A file of the task. A fifo or a device that the task put there is none.
+/// Reads a regular file. FIFOs and devices are rejected.
 pub(crate) fn read(place: &Place) -> io::Result<Vec<u8>> {
     let file = File::from(open_found(found(place)?, OFlag::O_RDONLY)?);
     let mut bytes = Vec::new();
     file.take(LONGEST + 1).read_to_end(&mut bytes)?;
     if u64::try_from(bytes.len()).is_ok_and(|length| length > LONGEST) {
-        let reason = format!("it is longer than {LONGEST} bytes");
+        let reason = format!("file exceeds {LONGEST} bytes");
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(bytes)
 }
 
-/// When the file says that it was written.
+/// Returns the modification time of a file.
 pub(crate) fn dated(place: &Place) -> Option<Timestamp> {
     let modified = File::from(found(place).ok()?).metadata().ok()?.modified().ok()?;
     let since = modified.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     Some(Timestamp(i64::try_from(since.as_nanos()).ok()?))
 }
 
-/// Has the file say that it was written at `time`.
+/// Sets the modification time of a file.
 pub(crate) fn date(place: &Place, time: Timestamp) -> io::Result<()> {
     let since = Duration::from_nanos(u64::try_from(time.0).unwrap_or(0));
     let file = File::from(open_found(found(place)?, OFlag::O_RDONLY)?);

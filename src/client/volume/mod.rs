@@ -1,5 +1,8 @@
-//! ◆ Which directories of the host a task sees as volumes of its group. CSI comes with its issue: a job that asks for it waits
-//! and says so.
+//! Resolves a task's `volume_mount` blocks to bind mounts of host volumes.
+//!
+//! CSI volumes are not supported. A job that requests one is not placed.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -7,43 +10,45 @@ use std::path::{Component, Path, PathBuf};
 use stead_model::node::HostVolumeInfo;
 use stead_model::volume::{VolumeMount, VolumeRequest};
 
-/// A directory of the host as a task sees it.
+/// A bind mount from the host into a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bind {
-    /// On the host.
+    /// Path on the host.
     pub source: PathBuf,
-    /// Inside, absolute.
+    /// Absolute path inside the task.
     pub target: PathBuf,
-    /// The task may not write through it.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// What the host mounts below the directory later is seen, too.
+    /// Whether later host mounts under `source` propagate into the task.
     pub follows_host: bool,
 }
 
-/// Why a task cannot have its volumes.
+/// Failure to resolve a volume mount.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
-    /// The group does not ask for it.
-    #[error("volume_mount of `{0}`: the group has no volume of that name")]
+    /// The group does not define the volume.
+    #[error("volume_mount of `{0}`: the group has no volume with that name")]
     Unknown(String),
-    /// It went after the allocation was placed.
+    /// The host volume was removed after the allocation was placed.
     #[error(
-        "host volume `{0}`: this node does not have it (`client {{ host_volume }}` in its configuration, and the path exists)"
+        "host volume `{0}` is not available on this node; hint: check `client {{ host_volume \
+         }}` and that its path exists"
     )]
     Missing(String),
-    /// Nothing can be mounted there.
+    /// The destination is not a valid mount point.
     #[error(
-        "volume_mount of `{volume}`: nothing can be mounted at `{destination}`; name a directory of the task's own"
+        "volume_mount of `{volume}`: invalid destination `{destination}`: expected a path \
+         without `..`, other than /, /dev, /proc and /sys"
     )]
     Destination {
-        /// The volume's name in the group.
+        /// Name of the volume in the group.
         volume: String,
-        /// As the job says.
+        /// Destination from the job.
         destination: String,
     },
 }
 
-/// What `mounts` of a task show, of the volumes that its group asks for, on a node that has those.
+/// Resolves `mounts` against the group's volume requests and the node's host volumes.
 pub fn binds(
     mounts: &[VolumeMount],
     asked: &BTreeMap<String, VolumeRequest>,
@@ -64,12 +69,12 @@ pub fn binds(
     mounts.iter().map(bind).collect()
 }
 
-/// Docker: a path that is not absolute is one below the root.
+/// Validates the destination. As in Docker, a relative path starts at the root.
 fn target(mount: &VolumeMount) -> Result<PathBuf, VolumeError> {
     let parts = Path::new(&mount.destination).components();
     let leads_out = parts.clone().any(|part| part == Component::ParentDir);
     let inside: PathBuf = parts.filter(|part| matches!(part, Component::Normal(_))).collect();
-    // What the runtime fills itself it would fill there.
+    // The container runtime populates these, and would do so inside the volume.
     let is_its_own = ["dev", "proc", "sys"].iter().any(|own| inside == Path::new(own));
     if leads_out || is_its_own || inside.as_os_str().is_empty() {
         let destination = mount.destination.clone();

@@ -1,10 +1,10 @@
-//! ◆ The tokens of a task: where it finds them, and when it gets new ones.
+//! Locations and renewal times of workload identity tokens. Pure: no I/O, clock or randomness.
 
 use stead_model::jwt::Claims;
 use stead_model::task::WorkloadIdentity;
 use stead_model::{Nanos, Timestamp};
 
-/// The variable that shows a token.
+/// Returns the environment variable that holds the token.
 pub fn variable(identity: &WorkloadIdentity) -> String {
     match identity.name.as_str() {
         "default" => "NOMAD_TOKEN".to_owned(),
@@ -12,7 +12,7 @@ pub fn variable(identity: &WorkloadIdentity) -> String {
     }
 }
 
-/// The file that shows a token, as a path below the task's directory.
+/// Returns the path of the token file, relative to the task directory.
 pub fn file(identity: &WorkloadIdentity) -> String {
     match (identity.filepath.as_str(), identity.name.as_str()) {
         ("", "default") => "secrets/nomad_token".to_owned(),
@@ -21,8 +21,9 @@ pub fn file(identity: &WorkloadIdentity) -> String {
     }
 }
 
-/// When the task needs a new token: half way to the end of this one, and by chance up to a tenth later, so that tokens that were
-/// made together are not renewed together. Never for one without an end, at once for one that cannot be read.
+/// Returns the time to renew a token: after half its lifetime, plus up to 10 % jitter.
+///
+/// Returns `None` for a token that does not expire, and a time in the past for an unreadable one.
 pub fn renewal(token: &str) -> Option<Timestamp> {
     let Some(claims) = Claims::of(token) else { return Some(Timestamp::NEVER) };
     let life = Nanos::from_secs(claims.exp?.saturating_sub(claims.iat).clamp(0, 1 << 32));

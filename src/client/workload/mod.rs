@@ -1,14 +1,15 @@
-//! ◇ What the cluster gives to one task alone: tokens that say who it is, the values of its secrets, and the API on a socket.
+//! Per-task credentials: workload identity tokens, secret values and the Task API socket.
 //!
 //! ```text
-//!  task runner ──ready──▶ runner ◇ ──learn──▶ servers
-//!       ▲                   ├── identity ◆   where tokens are shown, and when a new one is due
-//!       │                   ├── secret ◆     what `${secret.…}` stands for
-//!       └─restart, signal───┴── socket ◇     `api.sock`
+//!  task runner ──ready──▶ runner ──query──▶ servers
+//!       ▲                   ├── identity   token locations and renewal times
+//!       │                   ├── secret     values of `${secret.…}`
+//!       └─restart, signal───┴── socket     `api.sock`
 //! ```
 //!
-//! None of it is journaled. Tokens are kept in memory that only the agent reaches and that outlives it: a task that starts again, or is found again, has the ones it had, and a new one only when that is due. Values of secrets are read
-//! each time the task starts.
+//! Nothing here is journaled. Tokens are stored on an agent-only tmpfs that survives agent
+//! restarts, so a restarted or recovered task keeps its tokens until they are due for renewal.
+//! Secret values are read at every task start.
 
 pub mod identity;
 pub(crate) mod runner;
@@ -18,17 +19,17 @@ pub mod socket;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What a task was given. It does not show itself.
+/// Tokens and secrets of a task. `Debug` prints only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Given {
-    /// Tokens, by the variable of the environment that shows them.
+    /// Tokens, by environment variable name.
     pub tokens: BTreeMap<String, String>,
-    /// What `${secret.…}` stands for, by what is between the braces.
+    /// Secret values, by the name inside `${…}`.
     pub secrets: BTreeMap<String, String>,
 }
 
 impl Given {
-    /// An environment in which `${secret.…}` stands for something too.
+    /// Returns `environment` with the secret values added, for interpolation.
     pub fn among(&self, environment: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let both = environment.iter().chain(&self.secrets);
         both.map(|(name, value)| (name.clone(), value.clone())).collect()
@@ -37,6 +38,6 @@ impl Given {
 
 impl fmt::Debug for Given {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Given({} tokens, {} secrets)", self.tokens.len(), self.secrets.len())
+        write!(f, "TaskCredentials({} tokens, {} secrets)", self.tokens.len(), self.secrets.len())
     }
 }

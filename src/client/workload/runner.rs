@@ -1,4 +1,4 @@
-//! ◇ Sees to it that a task has what the cluster gives to it: before each start, and while it runs.
+//! Fetches a task's credentials before each start, and renews its tokens while it runs.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -24,17 +24,17 @@ use crate::template::paths;
 use crate::template::sink::{self, Access};
 use crate::upstream::{Asker, Question, Told, UpstreamError, retry_after};
 
-/// What the cluster gives to one task.
+/// Manages the credentials of one task.
 #[derive(Debug)]
 pub(crate) struct Workload {
     site: Arc<Site>,
     alloc: Arc<Allocation>,
     task: String,
-    /// What the allocation gives to each of its tasks.
+    /// Sandbox shared by all tasks of the allocation.
     shared: watch::Receiver<Arc<Attached>>,
-    /// The same, with what this task was given.
+    /// The shared sandbox with this task's credentials added.
     own: watch::Sender<Arc<Attached>>,
-    /// Ends the answers on the task's socket when it goes. Locked for moments only.
+    /// Stops serving the Task API socket when dropped. Never held across an await.
     socket: Mutex<Option<DropGuard>>,
     stop: Stop,
 }
@@ -58,21 +58,22 @@ impl Workload {
         })
     }
 
-    /// What the task finds around it. It changes when the task is given something.
+    /// Subscribes to the task's sandbox, which changes when its credentials do.
     pub(crate) fn attached(&self) -> watch::Receiver<Arc<Attached>> {
         self.own.subscribe()
     }
 
-    /// Waits until everything is there that the task needs to start.
+    /// Waits for the allocation's setup, then fetches the tokens and secrets.
     pub(crate) async fn ready(
         &self,
         tell: impl Fn(Happening),
     ) -> Result<Arc<Attached>, PrepareError> {
         let place = Place::find(&self.alloc, &self.task)?;
-        // A task that is found lost after a reboot starts again at once, and must not do so in the host's network.
+        // A task that was lost in a reboot restarts immediately, and must not start before its
+        // network exists.
         let mut shared = self.shared.clone();
         if shared.wait_for(|shared| shared.is_made).await.is_err() {
-            // Its allocation is over, and so is this as soon as that is said.
+            // The allocation runner has exited. This future is about to be cancelled.
             std::future::pending::<()>().await;
         }
         self.listen();
@@ -94,12 +95,12 @@ impl Workload {
         Ok(attached)
     }
 
-    /// The task has ended: nobody asks on its socket any more.
+    /// Closes the Task API socket of a dead task.
     pub(crate) fn close(&self) {
         drop(self.socket.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 
-    /// Looks after a task while the agent runs.
+    /// Recovers and renews the credentials until the agent stops.
     pub(crate) async fn run(
         self: Arc<Self>,
         view: watch::Receiver<View>,
@@ -108,7 +109,7 @@ impl Workload {
         tokio::select! {
             biased;
             () = self.stop.cancelled() => {}
-            // Dropped by the stop only.
+            // Cancelled only at shutdown.
             () = self.look_after(view, orders) => {}
         }
     }
@@ -119,32 +120,33 @@ impl Workload {
             if found.borrow().running {
                 tokio::select! {
                     () = self.find_out() => {}
-                    // What it was given does not matter any more. An error says that its runner has ended.
+                    // Recovery is unnecessary once the task stops. An error means that its runner
+                    // has exited.
                     _ = found.wait_for(|view| !view.running) => {}
                 }
             }
         });
     }
 
-    /// An earlier agent started the task: it has its tokens, and this agent needs to know what else it was given.
+    /// Fetches the credentials of a task that the previous agent started.
     async fn find_out(&self) {
         let mut shared = self.shared.clone();
         if shared.changed().await.is_err() {
             return;
         }
         let mut failures = 0;
-        // The task may have started again meanwhile, and was told all of it then.
+        // A restart of the task in the meantime also fetches them.
         while !self.own.borrow().is_made {
             let Err(error) = self.ready(|_| {}).await else { return };
             if failures == 0 {
-                self.warn("what it was given is not known yet", &error::chain(&error));
+                self.warn("failed to recover the task's credentials; retrying", &error::chain(&error));
             }
             failures += 1;
             tokio::time::sleep(retry_after(failures)).await;
         }
     }
 
-    /// Replaces tokens before they end, as long as the task is there.
+    /// Renews tokens before they expire, for as long as the task exists.
     async fn renew(&self, mut view: watch::Receiver<View>, orders: mpsc::WeakSender<Order>) {
         let Ok(place) = Place::find(&self.alloc, &self.task) else { return };
         let ending = |identity: &&WorkloadIdentity| identity.ttl.0 > 0;
@@ -152,9 +154,9 @@ impl Workload {
         if identities.is_empty() {
             return;
         }
-        // A task that does not run gets new tokens when it starts.
+        // A stopped task gets fresh tokens when it starts.
         while view.wait_for(|view| view.running).await.is_ok() {
-            // One that cannot be read is replaced at once.
+            // An unreadable token is renewed immediately.
             let renewal = |identity: &&WorkloadIdentity| {
                 let kept = self.kept(identity);
                 kept.map_or(Some(Timestamp::NEVER), |token| identity::renewal(&token))
@@ -172,7 +174,8 @@ impl Workload {
                 match self.show(place.task, identity).await {
                     Ok(token) => {
                         if identity.env {
-                            // The task has the old one until it starts again; its templates need not.
+                            // The process keeps the old variable until it restarts, but templates
+                            // see the new one.
                             let name = identity::variable(identity);
                             let put = |own: &mut Arc<Attached>| {
                                 Arc::make_mut(own).given.tokens.insert(name, token);
@@ -182,7 +185,7 @@ impl Workload {
                         tell(identity, &orders).await;
                     }
                     Err(error) => {
-                        self.warn("its token is not renewed", &error::chain(&error));
+                        self.warn("failed to renew the workload identity token", &error::chain(&error));
                         tokio::time::sleep(retry_after(usize::MAX)).await;
                     }
                 }
@@ -190,12 +193,13 @@ impl Workload {
         }
     }
 
-    /// Sees to it that the task has a token that is good for a while, and returns it.
+    /// Returns a fresh token, and writes it to the task's token file if that is enabled.
     async fn show(&self, task: &Task, identity: &WorkloadIdentity) -> Result<String, PrepareError> {
         let token = self.token(identity).await?;
         if identity.file {
             let uid = self.uid(task);
-            // Nomad: of a user that is known only in the task's own root, everybody's; the directory guards it.
+            // As in Nomad, the file is world-readable if the user exists only in the image. The
+            // directory restricts access.
             let mode = if uid.is_some() { 0o600 } else { 0o644 };
             self.write(&identity::file(identity), &token, Access { mode, uid, gid: None })?;
         }
@@ -218,13 +222,13 @@ impl Workload {
         Ok(token)
     }
 
-    /// The token that the task was given last, also by an earlier agent.
+    /// Reads the most recent token, which may be from the previous agent.
     fn kept(&self, identity: &WorkloadIdentity) -> Option<String> {
         let bytes = sink::read(&self.private(identity)).ok()?;
         String::from_utf8(bytes).ok()
     }
 
-    /// The variable of a secret, as soon as it has what the task needs of it.
+    /// Waits until the secret's variable has all items that the task references.
     async fn variable(
         &self,
         task: &Task,
@@ -253,7 +257,7 @@ impl Workload {
         }
     }
 
-    /// Opens the task's socket, unless it is open.
+    /// Opens the Task API socket, unless it is already open.
     fn listen(&self) {
         let mut socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
         if socket.is_some() {
@@ -268,8 +272,8 @@ impl Workload {
         });
         match handed {
             Ok(()) => *socket = Some(stop.drop_guard()),
-            // Few tasks ask for it, and those find out.
-            Err(error) => self.warn("it has no socket of the API", &error),
+            // Not fatal, because few tasks use the socket.
+            Err(error) => self.warn("failed to open the Task API socket", &error),
         }
     }
 
@@ -296,7 +300,7 @@ impl Workload {
         sink::write(&self.place(path), text.as_bytes(), access).map_err(failed)
     }
 
-    /// The number of the task's user, where this node knows it.
+    /// Returns the UID of the task's user, if it can be resolved on the host.
     fn uid(&self, task: &Task) -> Option<u32> {
         let driver = self.site.drivers.get(&task.driver).ok()?;
         match driver.isolation() {
@@ -310,7 +314,7 @@ impl Workload {
     }
 }
 
-/// Where a token is kept, among what is private to the agent.
+/// Returns the file name of a token in the agent's private directory.
 fn kept_at(identity: &WorkloadIdentity) -> String {
     format!("nomad_{}.jwt", identity.name)
 }
@@ -320,11 +324,11 @@ fn refused(what: String, source: UpstreamError) -> PrepareError {
 }
 
 fn unexpected(what: String) -> PrepareError {
-    let reason = "they answered another question".to_owned();
+    let reason = "the servers returned a result of the wrong type".to_owned();
     refused(what, UpstreamError { kind: error::Kind::Internal, reason })
 }
 
-/// Does to the task what its identity asks for when there is a new token.
+/// Applies the identity's `change_mode` after a renewal.
 async fn tell(identity: &WorkloadIdentity, orders: &mpsc::WeakSender<Order>) {
     let (reply, _) = oneshot::channel();
     let order = match (identity.change_mode.as_str(), signal::number(&identity.change_signal)) {
@@ -337,7 +341,7 @@ async fn tell(identity: &WorkloadIdentity, orders: &mpsc::WeakSender<Order>) {
         }
         _ => return,
     };
-    // A task whose runner has ended needs no orders.
+    // The task runner may have exited.
     if let Some(orders) = orders.upgrade() {
         drop(orders.send(order).await);
     }

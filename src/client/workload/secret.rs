@@ -1,4 +1,5 @@
-//! ◆ `secret` blocks: the variables they name, and what `${secret.<name>.<key>}` stands for.
+//! Resolves `secret` blocks and `${secret.<name>.<key>}` references.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +7,16 @@ use serde_json::Value;
 use stead_model::task::secret_references;
 use stead_model::{Items, Task, VariableKey};
 
-/// A variable that a task calls by a name of its own.
+/// A `secret` block, which names a variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Secret {
-    /// The task's name for it.
+    /// Label of the block.
     pub name: String,
-    /// The variable.
+    /// Namespace and path of the variable.
     pub variable: VariableKey,
 }
 
-/// The secrets of a task in `namespace`.
+/// Parses the task's `secret` blocks. Their namespace defaults to `namespace`.
 pub fn secrets(task: &Task, namespace: &str) -> Result<Vec<Secret>, String> {
     let secret = |block: &Value| {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -23,7 +24,7 @@ pub fn secrets(task: &Task, namespace: &str) -> Result<Vec<Secret>, String> {
         if block["Provider"] != "nomad" {
             let provider = text(&block["Provider"]);
             return Err(format!(
-                "secret `{name}`: provider `{provider}` is not here; `nomad` reads variables"
+                "secret `{name}`: unsupported provider `{provider}`: expected `nomad`"
             ));
         }
         let given = text(&block["Config"]["namespace"]);
@@ -33,13 +34,14 @@ pub fn secrets(task: &Task, namespace: &str) -> Result<Vec<Secret>, String> {
     task.secrets.iter().map(secret).collect()
 }
 
-/// What the items of a secret's variable are called in the job.
+/// Returns the items of a secret's variable under their reference names.
 pub fn values(secret: &Secret, items: Items) -> impl Iterator<Item = (String, String)> {
     items.0.into_iter().map(|(key, value)| (format!("secret.{}.{key}", secret.name), value))
 }
 
-/// What stands between the braces of each `${secret.…}` that is filled in for the task: in its environment, in the credentials of
-/// its image, and in the headers and options of its artifacts. People who list processes or containers see much of the rest.
+/// Returns the task's `${secret.…}` references in the fields that support them: `env`, registry
+/// credentials, and artifact headers and options. Most other fields are visible in process and
+/// container listings.
 fn references(task: &Task) -> Vec<String> {
     let auth = task.config.as_ref().and_then(|config| config.get("auth"));
     let credentials = auth.map(Value::to_string).unwrap_or_default();
@@ -51,7 +53,7 @@ fn references(task: &Task) -> Vec<String> {
     texts.flat_map(secret_references).map(ToOwned::to_owned).collect()
 }
 
-/// The first item that the task needs of a secret's variable and that is not in it.
+/// Returns the first key that the task references but the variable lacks.
 pub fn missing(task: &Task, secret: &Secret, items: &Items) -> Option<String> {
     let prefix = format!("secret.{}.", secret.name);
     let needed = references(task).into_iter();
@@ -59,7 +61,7 @@ pub fn missing(task: &Task, secret: &Secret, items: &Items) -> Option<String> {
     keys.find(|key| !items.0.contains_key(key))
 }
 
-/// The first `${secret.…}` of the task that stands for nothing.
+/// Returns the first reference that has no value.
 pub fn unknown(task: &Task, values: &BTreeMap<String, String>) -> Option<String> {
     references(task).into_iter().find(|name| !values.contains_key(name))
 }

@@ -1,4 +1,4 @@
-//! ◇ The socket on which a task finds the API. The agent answers on it: this room does not know how.
+//! Creates the Task API socket. The agent's HTTP server serves it.
 
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -12,10 +12,10 @@ use stead_sys::fs::{listen_in, open_beneath};
 pub use stead_sys::task_socket::TaskSocket;
 use tokio::net::UnixListener;
 
-/// Its name in the task's secrets directory.
+/// File name in the task's secrets directory.
 const NAME: &str = "api.sock";
 
-/// Listens in the secrets of the task in `task_dir`. An earlier agent's socket, which nobody answers, makes room.
+/// Binds the socket in the secrets directory under `task_dir`, replacing any stale one.
 pub(super) fn listen(task_dir: &Path) -> io::Result<UnixListener> {
     let base = open(task_dir, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
     let dir = open_beneath(&base, Path::new("secrets"), OFlag::O_DIRECTORY, Mode::empty())?;
@@ -25,14 +25,15 @@ pub(super) fn listen(task_dir: &Path) -> io::Result<UnixListener> {
     }
     let listener = listen_in(&dir, NAME)?;
     listener.set_nonblocking(true)?;
-    // The task may already have put something else in its place: what gets the mode is what was opened, and a socket.
+    // The task may already have replaced the file. Open it first, and change the mode only if it is
+    // a socket.
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
     let socket = open_beneath(&dir, Path::new(NAME), flags, Mode::empty())?;
     let path = format!("/proc/self/fd/{}", socket.as_raw_fd());
     if !std::fs::metadata(&path)?.file_type().is_socket() {
-        return Err(io::Error::other("something else was put in its place"));
+        return Err(io::Error::other("the socket was replaced by another file"));
     }
-    // Whoever the task runs as; what is asked for on it is a token.
+    // The task may run as any user. Requests are authenticated by token.
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
     UnixListener::from_std(listener)
 }
@@ -44,7 +45,7 @@ mod tests {
     #[tokio::test]
     async fn anybody_in_the_task_can_connect_also_after_a_new_agent_came() {
         let dir = tempfile::tempdir().unwrap();
-        // Longer than the address of a socket may be.
+        // Longer than `sun_path` allows.
         let task = dir.path().join("t".repeat(120));
         std::fs::create_dir_all(task.join("secrets")).unwrap();
         drop(listen(&task).unwrap());

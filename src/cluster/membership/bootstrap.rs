@@ -1,5 +1,8 @@
-//! ◇ How a server comes into a cluster: those that wait for one look for each other until one of them founds it; the leader of one
-//! that is there takes in whoever asks, without a vote; and a member that has moved tells where it is.
+//! Cluster bootstrap and server join.
+//!
+//! Servers with `bootstrap_expect` discover each other until one of them bootstraps the cluster.
+//! The leader of an existing cluster adds new servers as learners. A member whose address changed
+//! reports the new one.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,72 +26,72 @@ use crate::cluster::pki::tls::Role;
 use crate::cluster::rpc::peers::Peers;
 use crate::cluster::rpc::server_addresses::ServerAddresses;
 
-/// Between two rounds of asking.
+/// Delay between discovery rounds.
 const ROUND: Duration = Duration::from_millis(250);
-/// After so many it is asked less often.
+/// Number of rounds after which discovery slows down.
 const EAGER: u32 = 80;
-/// How long one server may take to answer.
+/// Timeout of one membership RPC.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How long one may take that is where it is known to be.
+/// Time within which a live server responds at its known address.
 pub(in crate::cluster) const ALIVE: Duration = Duration::from_secs(1);
-/// What is refused for so long is meant.
+/// A rejection that persists this long is treated as final.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
-/// How often a server without a leader asks why it has none.
+/// Interval at which a server without a leader queries its peers for the reason.
 const WONDER: Duration = Duration::from_secs(10);
 
-/// How a server comes into a cluster. Clones are the same one.
+/// Bootstraps or joins a cluster. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Founding {
     raft: RaftHandle,
-    /// Names this process: a copy of the machine has the same identity, and another of these.
+    /// Random per-process ID. Distinguishes a cloned machine that has the same server ID.
     process: Arc<str>,
     standing: Standing,
     secrets: Secrets,
-    /// This server as it is now, whatever the cluster remembers.
+    /// This server's current record, which may be newer than the one in the Raft membership.
     member: Member,
     lines: Peers,
     companions: ServerAddresses,
     conditions: Conditions,
-    /// Where others are looked for. Locked for moments only.
+    /// Seed addresses. Never held across an await.
     addresses: Arc<Mutex<Vec<String>>>,
-    /// Locked for moments only.
+    /// Never held across an await.
     circle: Arc<Mutex<Circle>>,
 }
 
-/// How a server finds others.
+/// Connections and addresses for finding other servers.
 #[derive(Debug)]
 pub(crate) struct Ways {
     pub lines: Peers,
-    /// Whom it has beside it: kept outside of its own data, which may be lost.
+    /// Peer addresses, stored outside the Raft directory so that they survive its loss.
     pub companions: ServerAddresses,
 }
 
-/// What the servers of a cluster must share that is not in its state.
+/// Keys that all servers share outside the replicated state.
 #[derive(Debug, Clone)]
 pub(crate) struct Secrets {
     pub keyring: Keyring,
-    /// Signs certificates; none where they come from files.
+    /// `None` if the operator supplies the certificates.
     pub authority: Option<Arc<Authority>>,
-    /// Where its key is kept.
+    /// Directory that holds the key-encryption key.
     pub directory: PathBuf,
 }
 
-/// How a server is that is to vote.
+/// A server's report on its fitness to vote.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cluster) struct Look {
-    /// What its clock says, in nanoseconds.
+    /// Wall clock, in Unix nanoseconds.
     pub clock: i64,
-    /// The version of its binary.
+    /// Version of its binary.
     pub version: String,
-    /// The servers that it does not reach, each with the reason.
+    /// Peers that it cannot reach, each with the error.
     pub unreached: BTreeMap<u64, String>,
-    /// Whether the disk with its data has no room.
+    /// Whether its data disk is full.
     #[serde(default)]
     pub is_full: bool,
 }
 
 impl Founding {
-    /// Of a server that is `standing` so as long as it belongs to no cluster.
+    /// `state` applies until the server is a member of a cluster.
     pub(crate) fn new(
         raft: RaftHandle,
         member: Member,
@@ -133,7 +136,7 @@ impl Founding {
         Introduction { id, process, standing: Standing::Belongs, is_outcast, known }
     }
 
-    /// Answers what other servers say who look for a cluster, or look after theirs.
+    /// Handles a membership RPC from another server.
     pub(in crate::cluster) async fn answer(
         &self,
         path: &str,
@@ -158,7 +161,8 @@ impl Founding {
         answer.map(Bytes::from).map_err(unread)
     }
 
-    /// As the leader: takes in whoever belongs to no cluster, and notes where a member is that has moved.
+    /// On the leader, adds a server that has no cluster as a learner, or updates the record of a
+    /// member.
     async fn take_in(&self, other: &Introduction) -> Result<(), RpcError> {
         let leads = self.raft.leadership().borrow().is_leader();
         let (true, Some(member)) = (leads, other.known.get(&other.id)) else { return Ok(()) };
@@ -176,11 +180,12 @@ impl Founding {
                 let line = self.lines.line(&member.address).await?;
                 let key = self.secrets.keyring.share();
                 line.ask::<_, ()>(SHARE, &key, PATIENCE).await?;
-                tracing::info!(server = %member.name, address = %member.address, "a server joins");
+                tracing::info!(server = %member.name, address = %member.address, "adding server as a learner");
                 self.raft.change_members(MemberChange::TakeIn(other.id, member.clone())).await
             }
             (None, Standing::Belongs) if self.was_here(other) => {
-                let text = "this server was taken out of the cluster; to have it join as a new one, stop it, delete `server` in its data directory, and start it";
+                let text = "this server was removed from the cluster; hint: to rejoin as a new member, \
+                 stop the agent, delete `server` in its data directory and start it again";
                 return Err(RpcError::new(Kind::Conflict, text));
             }
             (None, Standing::Belongs | Standing::KeepsNothing) => return Ok(()),
@@ -188,7 +193,8 @@ impl Founding {
         done.map_err(|error| RpcError::new(error.kind(), error.to_string()))
     }
 
-    /// Refuses a new server that is called as another which is alive: nobody could name either.
+    /// Rejects a new server that has the name of a live member, which would make the name
+    /// ambiguous.
     fn check_name(&self, new: &Member) -> Result<(), RpcError> {
         let progress = self.raft.progress();
         let is_alive = |known: &MemberStatus| {
@@ -202,27 +208,29 @@ impl Founding {
             return Ok(());
         };
         let text = format!(
-            "the server at {} is called `{}`, too: give this one another `name` in its configuration",
+            "the server at {} is also named `{}`; hint: give this server a unique `name` in \
+             its configuration",
             known.member.address, new.name
         );
         Err(RpcError::new(Kind::Conflict, text))
     }
 
-    /// Refuses a server while another process of the same identity answers where the cluster knows it: then one of their machines
-    /// is a copy of the other.
+    /// Rejects a server while another process with the same ID responds at the member's known
+    /// address. One of the two machines is then a clone.
     async fn check_alone(&self, other: &Introduction) -> Result<(), RpcError> {
         let Some(at) = self.twin(other).await else { return Ok(()) };
         let text = format!(
-            "another server that is alive, at {at}, has the identity of this one: one machine is a copy of the other; on the copy, stop \
-             the agent, delete `server` and `client` in its data directory, and start it"
+            "a running server at {at} has the same ID as this server, so one machine is a \
+             clone of the other; hint: on the clone, stop the agent, delete `server` and \
+             `client` in its data directory and start it again"
         );
         Err(RpcError::new(Kind::Conflict, text))
     }
 
-    /// Where somebody else answers who is what `other` says to be. A server may be reached at several addresses, so only what its
-    /// process is called tells it from a copy.
+    /// Returns the address of another process with the same server ID as `other`. A server can have
+    /// several addresses, so only the process ID identifies a clone.
     async fn twin(&self, other: &Introduction) -> Option<String> {
-        // Servers of an earlier version do not say it.
+        // Older servers send no process ID.
         let is_another = |process: &str| {
             !process.is_empty() && !other.process.is_empty() && process != other.process
         };
@@ -239,17 +247,19 @@ impl Founding {
         (found.id == other.id && is_another(&found.process)).then_some(at)
     }
 
-    /// Where a member is, as the cluster knows, when it says to be elsewhere.
+    /// Returns a member's address in the Raft membership if it differs from the one that the member
+    /// reports.
     fn other_place(&self, other: &Introduction) -> Option<String> {
         let told = other.known.get(&other.id)?;
         let known = self.raft.members().into_iter().find(|known| known.id == other.id)?;
         Some(known.member.address).filter(|address| *address != told.address)
     }
 
-    /// Raft finds it there from now on: of servers that have all moved, none can lead and tell the cluster so.
+    /// Routes Raft traffic to the reported address. If all servers have moved, no leader can be
+    /// elected to commit the new addresses.
     fn note(&self, other: &Introduction) {
         if self.raft.is_led() && self.other_place(other).is_some() {
-            // Its leader finds out, and tells all.
+            // The leader detects the change and replicates it.
             return;
         }
         if let Some(member) = other.known.get(&other.id) {
@@ -257,12 +267,12 @@ impl Founding {
         }
     }
 
-    /// Whether another server believes that it is in this cluster.
+    /// Returns whether `other` lists a member of this cluster as its peer.
     fn was_here(&self, other: &Introduction) -> bool {
         self.raft.members().iter().any(|member| other.known.contains_key(&member.id))
     }
 
-    /// How this server is, and whom of these it does not reach.
+    /// Reports this server's health, including which of `others` it cannot reach.
     async fn look(&self, others: &BTreeMap<u64, Member>) -> Look {
         let others = others.iter().filter(|(id, _)| **id != self.raft.id());
         let asked = others.map(|(id, member)| async {
@@ -279,26 +289,28 @@ impl Founding {
         if found.id == id {
             return Ok(());
         }
-        let reason = format!("another server answers at {}", member.address);
+        let reason = format!("a different server responds at {}", member.address);
         Err(RpcError::new(Kind::Conflict, reason))
     }
 
-    /// How another server is, and whom of `others` it does not reach; and how far its clock is ahead of this one's.
+    /// Fetches a peer's health report, including which of `others` it cannot reach, and its clock
+    /// offset in nanoseconds.
     pub(in crate::cluster) async fn look_at(
         &self,
         id: u64,
         member: &Member,
         others: &BTreeMap<u64, Member>,
     ) -> Result<(Look, i64), RpcError> {
-        // One that lost its disk is another, also at the old address.
+        // A server that lost its disk has a new ID, even at the old address.
         self.reach(id, member).await?;
-        // Reaching the others takes time, of which the clock must not tell.
+        // Measure the offset separately, because the reachability checks would distort it.
         let (_, ahead) = self.glance(member).await?;
         let line = self.lines.line(&member.address).await?;
         Ok((line.ask(LOOK, others, PATIENCE * 3).await?, ahead))
     }
 
-    /// How another server is, whomever it reaches; and how far its clock is ahead of this one's.
+    /// Fetches a peer's health report without reachability checks, and its clock offset in
+    /// nanoseconds.
     pub(in crate::cluster) async fn glance(
         &self,
         member: &Member,
@@ -311,7 +323,7 @@ impl Founding {
         Ok((look, ahead))
     }
 
-    /// What is wrong with other servers, as their leader found.
+    /// Returns the peer problems that this server found as leader.
     pub(in crate::cluster) fn conditions(&self) -> &Conditions {
         &self.conditions
     }
@@ -320,19 +332,21 @@ impl Founding {
         self.secrets.authority.as_deref()
     }
 
-    /// The same, to keep.
+    /// Returns an owned handle to the CA.
     pub(crate) fn signer(&self) -> Option<Arc<Authority>> {
         self.secrets.authority.clone()
     }
 
-    /// A token for agents that join, and where they do.
+    /// Creates a join token. Returns it with the address to join.
     pub(in crate::cluster) fn token(
         &self,
         role: Role,
         until: Timestamp,
     ) -> Result<(String, String), RpcError> {
         let none = || {
-            let text = "the certificates of this cluster come from files; make others with the tool that made those, or let stead make them: `tls { rpc = true }` and no files";
+            let text = "this cluster uses operator-supplied certificates; hint: issue new ones with the \
+             same CA, or use the built-in CA with `tls { rpc = true }` and no certificate \
+             files";
             RpcError::new(Kind::Invalid, text)
         };
         let token = self.authority().ok_or_else(none)?.token(role, until);
@@ -340,18 +354,22 @@ impl Founding {
         Ok((token, self.member.address.clone()))
     }
 
-    /// Ends this agent; when it starts again, this server is a cluster of its own.
+    /// Prepares a forced recovery and stops the agent. After a restart, this server is a
+    /// single-server cluster.
     pub(in crate::cluster) fn recover(&self) -> Result<(), RpcError> {
         if !self.raft.is_lost() {
             let text = if self.raft.is_led() {
-                "this server has a leader: nothing is lost. `stead operator shrink -to 1` makes three servers one"
+                "this server has a leader, so there is nothing to recover; hint: `stead \
+                 operator shrink -to 1` reduces three servers to one"
             } else {
-                "there was a leader a moment ago: nothing is lost yet. Run it again in some seconds"
+                "this server had a leader moments ago, so quorum is not lost yet; hint: retry \
+                 in a few seconds"
             };
             return Err(RpcError::new(Kind::Conflict, text));
         }
         if self.raft.members().is_empty() {
-            let text = "this server belongs to no cluster yet, so there is nothing to recover: to begin one alone, start it with `bootstrap_expect = 1`";
+            let text = "this server is not in a cluster yet, so there is nothing to recover; hint: to \
+             bootstrap a single server, start it with `bootstrap_expect = 1`";
             return Err(RpcError::new(Kind::Conflict, text));
         }
         let (directory, address) = (&self.secrets.directory, &self.member.address);
@@ -361,41 +379,45 @@ impl Founding {
         let lost = others.map(|one| (one.id, one.member.address)).collect();
         let prepared = stead_raft::prepare(directory, (self.raft.id(), address), lost);
         prepared.map_err(|error| RpcError::new(Kind::Internal, error::chain(&error)))?;
-        // As systemd would end it, which then starts it again.
+        // Shut down as on a normal stop. systemd then restarts the agent.
         nix::sys::signal::raise(nix::sys::signal::Signal::SIGTERM)
-            .map_err(|error| RpcError::new(Kind::Internal, format!("end this agent: {error}")))
+            .map_err(|error| RpcError::new(Kind::Internal, format!("failed to stop this agent: {error}")))
     }
 
     pub(in crate::cluster) fn raft(&self) -> &RaftHandle {
         &self.raft
     }
 
-    /// Looks for others there too. Refused by a server that has its cluster.
+    /// Adds seed addresses. Fails on a member of a working cluster.
     pub(in crate::cluster) fn look_for(&self, addresses: Vec<String>) -> Result<(), RpcError> {
         if self.raft.is_outcast() || self.raft.is_refused() {
             return Err(RpcError::new(Kind::Conflict, self.raft.quorum()));
         }
-        // The others of its own cluster may have moved, all at once.
+        // A member without a leader accepts addresses, because all of its peers may have moved at
+        // once.
         let is_settled = self.raft.is_led() || self.raft.members().len() == 1;
         if self.introduction().standing == Standing::Belongs && is_settled {
-            let text = "this server belongs to a cluster already: let the other join it, with `server_join` in its configuration or `stead server join` there; or, \
-                        to have this one join, stop it, delete `server` in its data directory (all that it knows goes with that), and start it with `-join`";
+            let text = "this server already belongs to a cluster; hint: join the other server to it with \
+             `server_join` in its configuration or `stead server join`; to move this server \
+             instead, stop it, delete `server` in its data directory (this discards its \
+             cluster state) and start it with `-join`";
             return Err(RpcError::new(Kind::Conflict, text));
         }
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner).extend(addresses);
         Ok(())
     }
 
-    /// Takes the key of the one that founds. What was sealed with the own key would be lost, so not in a cluster.
+    /// Adopts the key-encryption key of the bootstrapping server or leader. A cluster member
+    /// rejects this, because data encrypted with its own key would be lost.
     fn adopt(&self, shared: &str) -> Result<(), RpcError> {
         if !matches!(self.introduction().standing, Standing::Waits { .. } | Standing::Joins) {
-            return Err(RpcError::new(Kind::Conflict, "it has a cluster, and its own key"));
+            return Err(RpcError::new(Kind::Conflict, "the server already has a cluster and its own key"));
         }
         let adopted = self.secrets.keyring.adopt(&self.secrets.directory, shared);
         adopted.map_err(|error| RpcError::new(Kind::Internal, error::chain(&error)))
     }
 
-    /// Gives all others the own key, then makes the cluster.
+    /// Shares the key-encryption key with all peers, then bootstraps the cluster.
     async fn found(&self, members: BTreeMap<u64, Member>) -> Result<(), RpcError> {
         let key = self.secrets.keyring.share();
         for (_, member) in members.iter().filter(|(id, _)| **id != self.raft.id()) {
@@ -406,13 +428,13 @@ impl Founding {
         founded.map_err(|error| RpcError::new(Kind::Internal, error::chain(&error)))
     }
 
-    /// Whether the cluster knows this server, and as it is now.
+    /// Returns whether the Raft membership contains this server's current record.
     fn is_known(&self) -> bool {
         let id = self.raft.id();
         self.raft.members().iter().any(|known| known.id == id && known.member == self.member)
     }
 
-    /// What it takes to be known; why it is not yet.
+    /// Runs one discovery round. On failure, returns the reason for waiting and the failed calls.
     async fn round(&self) -> Result<(), (String, Vec<RpcError>)> {
         if self.raft.leadership().borrow().is_leader() {
             let noted = self
@@ -427,7 +449,7 @@ impl Founding {
         }
         if !self.raft.members().is_empty() {
             let text =
-                format!("its leader does not know yet that it is at {}", self.member.address);
+                format!("the leader has not recorded the new address {} yet", self.member.address);
             return Err((text, failures));
         }
         let verdict = self.circle().verdict(&answers);
@@ -439,12 +461,14 @@ impl Founding {
         }
     }
 
-    /// Looks for the others, first at `addresses`, until this server belongs to a cluster that knows where it is.
+    /// Discovers peers, starting at `addresses`, until the cluster has this server's current
+    /// record. Then monitors the membership until `stop`.
     pub(crate) async fn run(self, addresses: Vec<String>, stop: Stop) {
         self.warn_of_joining(&addresses);
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner).extend(addresses);
         if self.is_known() {
-            // As it believes. It may have been taken out while it was away.
+            // The local membership may be stale: the server may have been removed while it was
+            // down.
             let Some((_, failures)) = stop.run_until_cancelled(self.ask_all()).await else {
                 return;
             };
@@ -457,14 +481,15 @@ impl Founding {
             rounds += 1;
             let round = async {
                 let Err((why, failures)) = self.round().await else { return None };
-                // One that has moved may be refused until nobody takes it for the one that was there.
+                // A server that moved may be rejected as a clone until its old process stops
+                // responding.
                 let refusal = refusal(&failures);
                 let now = clock::monotonic();
                 refused = refusal.is_some().then(|| refused.unwrap_or(now));
                 if refused.is_none_or(|since| now - since > REFUSED_FOR) {
                     self.raft.note_refusal(refusal);
                 }
-                // It may wait for days until there is somebody.
+                // Slow down, because the peers may not start for days.
                 tokio::time::sleep(if rounds < EAGER { ROUND } else { ROUND * 8 }).await;
                 let failures = failures.into_iter().map(|error| format!("; {error}"));
                 Some(format!("{why}{}", failures.collect::<String>()))
@@ -472,47 +497,51 @@ impl Founding {
             let why = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                // Dropped by the stop only.
+                // Cancelled only on shutdown.
                 why = round => why,
             };
             if let Some(why) = why.filter(|why| *why != told) {
-                tracing::info!("the cluster does not know this server yet: {why}");
+                tracing::info!("server has not joined the cluster yet: {why}");
                 told = why;
             }
         }
         if !told.is_empty() {
             let servers = self.raft.members().len();
-            tracing::info!(servers, "this server belongs to a cluster");
+            tracing::info!(servers, "server joined the cluster");
         }
         self.raft.note_refusal(None);
         if !self.member.has_acl && self.have_acl() {
             tracing::warn!(
-                "other servers want to know who asks, and so does this one: take `acl {{ enabled = false }}` out of its configuration; where \
-                 all are to let everybody in, say that on each, stop them all, and delete `servers.json` in their data directories"
+                "enforcing ACLs because other servers enforce them; hint: remove `acl {{ \
+                 enabled = false }}` from this server's configuration; to disable ACLs \
+                 everywhere, set it on every server, stop them all and delete `servers.json` \
+                 in their data directories"
             );
         }
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            // Only looks and asks.
+            // Cancel-safe: these loops only read and send queries.
             () = self.look_after() => {}
             () = self.remember() => {}
         }
     }
 
-    /// One that is a cluster already joins nobody, whatever its owner wants.
+    /// Warns that a single-server cluster ignores its join addresses.
     fn warn_of_joining(&self, addresses: &[String]) {
         let others = addresses.iter().filter(|address| **address != self.member.address);
         let others = others.map(String::as_str).collect::<Vec<_>>().join(", ");
         if !others.is_empty() && self.is_known() && self.raft.members().len() == 1 {
             tracing::warn!(
-                "this server is a cluster of its own, and does not join {others}: for that, stop it and delete `server` in its data directory \
-                 (what it runs goes on), or let the other join this one"
+                "this server is already a single-server cluster and does not join {others}; \
+                 hint: stop it and delete `server` in its data directory (tasks keep \
+                 running), or join the other server to this one"
             );
         }
     }
 
-    /// Whether others want to know who asks, or did: that they are gone opens nothing.
+    /// Returns whether any peer enforces ACLs or once did. Losing those peers must not disable
+    /// ACLs.
     fn have_acl(&self) -> bool {
         self.note_acl();
         self.companions.have_acl()
@@ -524,7 +553,7 @@ impl Founding {
         }
     }
 
-    /// Keeps in mind whom it has beside it.
+    /// Persists the peer addresses whenever the membership changes.
     async fn remember(&self) {
         let (id, mut members) = (self.raft.id(), self.raft.follow_members());
         loop {
@@ -540,7 +569,7 @@ impl Founding {
         }
     }
 
-    /// Finds out why no leader is heard of: the cluster may have let this server go.
+    /// Queries the peers while there is no leader, to detect that this server was removed.
     async fn look_after(&self) {
         let mut members = self.raft.follow_members();
         while members.wait_for(|members| members.len() > 1).await.is_ok() {
@@ -554,13 +583,13 @@ impl Founding {
         }
     }
 
-    /// What everybody says who is known or named.
+    /// Exchanges hellos with every known peer and seed address.
     async fn ask_all(&self) -> (Vec<Introduction>, Vec<RpcError>) {
         let own = self.introduction();
         let known = own.known.iter().filter(|(id, _)| **id != own.id);
         let mut all: Vec<String> = known.map(|(_, member)| member.address.clone()).collect();
         all.extend(self.addresses.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
-        // Where others said that others are: they may have moved while this one was away.
+        // Include second-hand addresses, because peers may have moved while this server was down.
         all.extend(self.circle().known().values().map(|member| member.address.clone()));
         all.sort();
         all.dedup();
@@ -571,7 +600,7 @@ impl Founding {
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
         for answer in futures::future::join_all(asked).await {
             match answer {
-                // It may be named among the others.
+                // The seed addresses may include this server.
                 Ok(answer) if answer.id == own.id => {}
                 Ok(answer) => {
                     self.note(&answer);
@@ -585,13 +614,13 @@ impl Founding {
     }
 }
 
-/// Why a cluster does not want this server, if one said so.
+/// Returns the reason if a peer rejected this server.
 fn refusal(failures: &[RpcError]) -> Option<String> {
     let refusal = failures.iter().find(|error| error.kind == Kind::Conflict)?;
     Some(refusal.reason.clone())
 }
 
-/// Below this are the calls of servers that have no cluster yet.
+/// Path prefix of the membership RPCs.
 pub(in crate::cluster) const FOUNDING: &str = "/founding/";
 const MEET: &str = "/founding/meet";
 const SHARE: &str = "/founding/share-key";

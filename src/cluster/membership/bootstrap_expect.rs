@@ -1,43 +1,45 @@
-//! ◆ Servers that are to found a cluster together, and when one of them may.
+//! Decides when servers with `bootstrap_expect` may bootstrap a cluster.
 //!
-//! Each has the others' addresses, or of one that has them; whom one knows all soon know. The one with the lowest id
-//! founds, once all of them know the same servers and these are as many as expected. Whom a server knows only grows, so
-//! no server can be counted in two circles, and there is never a second cluster.
+//! Servers exchange the peers they know, so one seed address is enough. The server with the lowest
+//! ID bootstraps once all of them know the same set and that set has the expected size. A server's
+//! set only grows, so no server is counted in two sets and only one cluster forms.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use stead_raft::Member;
 
-/// What a server tells of itself and of whom it knows.
+/// A server's description of itself and the peers it knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Introduction {
     pub id: u64,
-    /// Its process, by a name that no other has; servers of an earlier version do not say it.
+    /// Random per-process ID. Empty on older servers.
     #[serde(default)]
     pub process: String,
     pub standing: Standing,
-    /// Whether its cluster goes on without it: it has no vote that helps anybody.
+    /// Whether the server is fenced. Its vote then does not count towards any quorum.
     #[serde(default)]
     pub is_outcast: bool,
-    /// Itself too; of a server that belongs to a cluster, those in it.
+    /// Known servers, including this one. For a cluster member, the members of its cluster.
     pub known: BTreeMap<u64, Member>,
 }
 
-/// What a server is before it is asked to found anything.
+/// A server's bootstrap mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Standing {
-    /// It waits for a cluster of so many servers.
+    /// Waiting to bootstrap a cluster of `expect` servers.
     Waits { expect: u64 },
-    /// It waits to be taken into a cluster that is there.
+    /// Waiting to be added to an existing cluster.
     Joins,
-    /// It belongs to a cluster.
+    /// Member of a cluster.
     Belongs,
-    /// It is a cluster of its own that ends with its process.
+    /// A `-dev` server: an in-memory cluster of one.
     KeepsNothing,
 }
 
-/// The servers that one knows.
+/// The servers discovered so far.
 #[derive(Debug, Clone)]
 pub(in crate::cluster) struct Circle {
     own: u64,
@@ -45,12 +47,12 @@ pub(in crate::cluster) struct Circle {
     known: BTreeMap<u64, Member>,
 }
 
-/// What a server does now.
+/// A server's next bootstrap step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::cluster) enum Verdict {
-    /// It founds a cluster of these.
+    /// Bootstrap a cluster with these members.
     Found(BTreeMap<u64, Member>),
-    /// It waits, and this is why.
+    /// Wait, for the given reason.
     Wait(String),
 }
 
@@ -63,7 +65,8 @@ impl Circle {
         &self.known
     }
 
-    /// Takes in whom another server knows. One that comes back without its data is another server at the same address.
+    /// Merges the peers that another server knows. A server that returns without its data has a new
+    /// ID at the same address.
     pub(in crate::cluster) fn meet(&mut self, other: &Introduction) {
         if other.standing == Standing::KeepsNothing {
             return;
@@ -72,20 +75,21 @@ impl Circle {
             self.known.retain(|id, member| {
                 *id == self.own || *id == other.id || member.address != itself.address
             });
-            // What it says of itself is newer than what anybody remembers.
+            // A server's own record is newer than any copy of it.
             if other.id != self.own {
                 self.known.insert(other.id, itself.clone());
             }
         }
         for (id, member) in &other.known {
-            // What others remember of an address is older than who answered there.
+            // A second-hand record never replaces the server that responded at that address.
             if self.known.values().all(|known| known.address != member.address) {
                 self.known.insert(*id, member.clone());
             }
         }
     }
 
-    /// What to do after everybody known was asked. One that expects nobody founds nothing.
+    /// Decides on the next step from the responses of all known peers. With `expect` = 0 it never
+    /// bootstraps.
     pub(in crate::cluster) fn verdict(&self, answers: &[Introduction]) -> Verdict {
         let name = |id: u64| self.known.get(&id).map_or("?", |member| member.name.as_str());
         for other in answers {
@@ -95,7 +99,8 @@ impl Circle {
                 Standing::Waits { expect } if expect == self.expect => {}
                 Standing::Joins => {
                     return Verdict::Wait(format!(
-                        "`server.bootstrap_expect` is {} here, and server `{told}` waits to be taken in",
+                        "`server.bootstrap_expect` is {} here, but server `{told}` is waiting \
+                         to join an existing cluster",
                         self.expect
                     ));
                 }
@@ -106,35 +111,38 @@ impl Circle {
                     ));
                 }
                 Standing::Belongs if other.known.contains_key(&self.own) => {
-                    return Verdict::Wait(format!("server `{told}` knows this one"));
+                    return Verdict::Wait(format!("server `{told}` already lists this server as a member"));
                 }
                 Standing::Belongs => {
                     return Verdict::Wait(format!(
-                        "server `{told}` belongs to one already, whose leader has not taken this one in yet"
+                        "server `{told}` is already in a cluster, whose leader has not added \
+                         this server yet"
                     ));
                 }
                 Standing::KeepsNothing => {
                     return Verdict::Wait(
-                        "a server that was started with -dev keeps nothing and takes part in no cluster"
+                        "a server started with -dev has no persistent state and cannot be \
+                         part of a cluster"
                             .to_owned(),
                     );
                 }
             }
         }
         if self.expect == 0 {
-            let text = "no server that was asked belongs to one; to found one, say on each how many, as in `bootstrap_expect = 3`";
+            let text = "no contacted server is in a cluster; hint: to bootstrap one, set the number of \
+             servers on each, such as `bootstrap_expect = 3`";
             return Verdict::Wait(text.to_owned());
         }
         let count = self.known.len() as u64;
         if count != self.expect {
             let names: Vec<&str> = self.known.values().map(|member| member.name.as_str()).collect();
             let names = names.join(", ");
-            return Verdict::Wait(format!("{count} of {} servers are there: {names}", self.expect));
+            return Verdict::Wait(format!("discovered {count} of {} servers: {names}", self.expect));
         }
         let mut names = BTreeSet::new();
         if let Some(twice) = self.known.values().find(|member| !names.insert(&member.name)) {
             return Verdict::Wait(format!(
-                "two of them are called `{}`: give each another `name` in its configuration",
+                "two servers are named `{}`; hint: give each a unique `name` in its configuration",
                 twice.name
             ));
         }
@@ -145,13 +153,13 @@ impl Circle {
         };
         if let Some(silent) = self.known.keys().find(|id| **id != self.own && !agrees(id)) {
             return Verdict::Wait(format!(
-                "server `{}` does not know the others yet",
+                "server `{}` has not discovered all peers yet",
                 name(*silent)
             ));
         }
         match self.known.first_key_value() {
             Some((first, _)) if *first != self.own => {
-                Verdict::Wait(format!("server `{}` is to found it", name(*first)))
+                Verdict::Wait(format!("waiting for server `{}` to bootstrap the cluster", name(*first)))
             }
             _ => Verdict::Found(self.known.clone()),
         }
@@ -188,7 +196,7 @@ mod tests {
     #[test]
     fn one_of_three_founds_once_all_know_all() {
         let mut three = [circle(7), circle(2), circle(5)];
-        // Everybody knows the second only.
+        // Each server starts with only the second one's address.
         for other in [0, 2] {
             let (told, asked) = (introduction(&three[other]), introduction(&three[1]));
             three[1].meet(&told);
@@ -196,7 +204,7 @@ mod tests {
         }
         let answers: Vec<_> = three.iter().map(introduction).collect();
         let early = three[1].verdict(&[answers[0].clone(), answers[2].clone()]);
-        assert_eq!(early, Verdict::Wait("server `s7` does not know the others yet".to_owned()));
+        assert_eq!(early, Verdict::Wait("server `s7` has not discovered all peers yet".to_owned()));
         three[0].meet(&answers[1]);
         let answers: Vec<_> = three.iter().map(introduction).collect();
         let of_others = |own: usize| -> Vec<_> {
@@ -204,7 +212,7 @@ mod tests {
             others.map(|(_, answer)| answer.clone()).collect()
         };
         assert!(matches!(three[1].verdict(&of_others(1)), Verdict::Found(all) if all.len() == 3));
-        let waits = Verdict::Wait("server `s2` is to found it".to_owned());
+        let waits = Verdict::Wait("waiting for server `s2` to bootstrap the cluster".to_owned());
         assert_eq!(three[0].verdict(&of_others(0)), waits);
     }
 
@@ -212,8 +220,8 @@ mod tests {
     fn whoever_belongs_elsewhere_or_keeps_nothing_is_no_founder() {
         let mut own = circle(1);
         for (standing, said) in [
-            (Standing::Belongs, "belongs to one already"),
-            (Standing::KeepsNothing, "-dev keeps nothing"),
+            (Standing::Belongs, "is already in a cluster"),
+            (Standing::KeepsNothing, "-dev has no persistent state"),
             (Standing::Waits { expect: 5 }, "is 3 here and 5 on server `s2`"),
         ] {
             let known = BTreeMap::from([(2, member(2))]);
@@ -226,7 +234,7 @@ mod tests {
         let old = introduction(&own);
         own.meet(&introduction(&Circle::new(9, member(2), 3)));
         own.meet(&old);
-        assert_eq!(own.known.keys().collect::<Vec<_>>(), [&1, &9], "it lost its data");
+        assert_eq!(own.known.keys().collect::<Vec<_>>(), [&1, &9], "server 9 replaces server 2, which lost its data");
     }
 
     #[test]
@@ -237,20 +245,21 @@ mod tests {
             Introduction { id: 2, process: String::new(), standing, is_outcast: false, known }
         };
         for (answers, said) in [
-            (vec![], "no server that was asked belongs to one"),
-            (vec![other(Standing::Joins, &[2])], "no server that was asked belongs to one"),
-            (vec![other(Standing::Belongs, &[2])], "has not taken this one in yet"),
-            (vec![other(Standing::Belongs, &[1, 2])], "server `?` knows this one"),
+            (vec![], "no contacted server is in a cluster"),
+            (vec![other(Standing::Joins, &[2])], "no contacted server is in a cluster"),
+            (vec![other(Standing::Belongs, &[2])], "has not added this server yet"),
+            (vec![other(Standing::Belongs, &[1, 2])], "server `?` already lists this server"),
         ] {
             let Verdict::Wait(why) = own.verdict(&answers) else { panic!("{answers:?}") };
             assert!(why.contains(said), "{why}");
         }
         let founds = circle(3).verdict(&[other(Standing::Joins, &[2])]);
-        assert!(matches!(founds, Verdict::Wait(why) if why.contains("waits to be taken in")));
+        assert!(matches!(founds, Verdict::Wait(why) if why.contains("is waiting to join")));
     }
 
     proptest! {
-        /// Whatever order five servers meet in, with three expected: no two found clusters that share a server.
+        /// Five servers that each expect three never bootstrap overlapping clusters, in any
+        /// discovery order.
         #[test]
         fn no_server_is_in_two_clusters(meetings in proptest::collection::vec((0usize..5, 0usize..5), 0..40)) {
             let mut servers: Vec<Circle> = (1..=5).map(circle).collect();
@@ -288,7 +297,7 @@ mod tests {
         circle.meet(&say(&member(1).name));
         let verdict = circle.verdict(&[]);
         assert!(
-            matches!(&verdict, Verdict::Wait(why) if why.contains("another `name`")),
+            matches!(&verdict, Verdict::Wait(why) if why.contains("a unique `name`")),
             "{verdict:?}"
         );
         circle.meet(&say("other"));

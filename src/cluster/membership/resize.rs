@@ -1,6 +1,8 @@
-//! ◇ Makes one voting server three, and three one: looks at all, does what [`growth`] says, and tells how it goes.
+//! Runs a change between one and three voters: probes all servers, executes the step that
+//! `raft::resize` plans, and streams progress.
 //!
-//! Whoever asked may go at any time: a change that has begun goes on without them, and the next command goes on from there.
+//! The caller may disconnect at any time. A membership change that has started still completes, and
+//! the next command resumes from there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,10 +19,10 @@ use super::bootstrap::{Founding, Look};
 use super::server_health::trouble;
 use crate::cluster::RpcError;
 
-/// Between two looks.
+/// Delay between probes while waiting.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Changes how many servers vote; tells what is waited for, and at last that it is done.
+/// Changes the number of voters to `to`. Streams each reason for waiting, then the result.
 pub(in crate::cluster) fn tell(
     founding: Founding,
     to: usize,
@@ -37,7 +39,7 @@ pub(in crate::cluster) fn tell(
     told.boxed()
 }
 
-/// How a server is, and how far its clock is ahead; nothing of the leader itself.
+/// A server's health report and clock offset. `None` for the leader itself.
 type Looked = Result<Option<(Look, i64)>, RpcError>;
 
 struct Growing {
@@ -52,7 +54,7 @@ impl Growing {
         loop {
             let raft = self.founding.raft();
             if !raft.leadership().borrow().is_leader() {
-                return Err(away("another server leads by now; run it again, it goes on"));
+                return Err(away("leadership changed; hint: run the command again to resume"));
             }
             let (seats, is_changing) = (self.seats().await, raft.is_changing());
             match resize::next(&seats, is_changing, self.to) {
@@ -63,7 +65,7 @@ impl Growing {
                     self.forget_replaced().await;
                     let voters = seats.iter().filter(|seat| seat.is_voter);
                     let names: Vec<&str> = voters.map(|seat| seat.name.as_str()).collect();
-                    let noun = if names.len() == 1 { "server votes" } else { "servers vote" };
+                    let noun = if names.len() == 1 { "voter" } else { "voters" };
                     let text = format!("{} {noun}: {}", names.len(), names.join(", "));
                     return Ok(Grown::Done(text));
                 }
@@ -80,13 +82,15 @@ impl Growing {
         let done = self.founding.raft().change_members(MemberChange::Voters(voters)).await;
         done.map_err(|error| {
             away(&format!(
-                "it may still take effect, and goes on when this command is run again: {error}"
+                "the change may still take effect, and running the command again resumes it: \
+                 {error}"
             ))
         })
     }
 
-    /// Takes out those without a vote at whose address a voter is: they lost their disk, and are others since. Only when all voters
-    /// are well: else it may be the voter that was replaced.
+    /// Removes learners that share an address with a voter. They are old identities of servers that
+    /// lost their disks. Call this only when all voters are healthy, because otherwise the voter
+    /// may be the stale one.
     async fn forget_replaced(&self) {
         let members = self.founding.raft().members();
         let (voters, learners): (Vec<_>, Vec<_>) =
@@ -99,12 +103,12 @@ impl Growing {
             return;
         }
         if let Err(error) = self.founding.raft().change_members(MemberChange::Remove(old)).await {
-            // It is listed for longer, and does no harm.
-            tracing::info!(%error, "a server that lost its disk stays listed");
+            // Harmless: the stale entry just stays in the list.
+            tracing::info!(%error, "failed to remove the old identity of a server that lost its disk");
         }
     }
 
-    /// Every member, as it is now.
+    /// Probes every member.
     async fn seats(&self) -> Vec<Seat> {
         let raft = self.founding.raft();
         let members = raft.members();
@@ -118,7 +122,7 @@ impl Growing {
             }
         });
         let looks = futures::future::join_all(looks).await;
-        // Those that are lost are reached by nobody, and no fault of the others.
+        // A server that the leader cannot reach either does not count against the others.
         let seen = members.iter().zip(&looks).filter(|(_, look)| look.is_ok());
         let seen: BTreeSet<u64> = seen.map(|(status, _)| status.id).collect();
         let (progress, last) = (raft.progress(), raft.stats().last_log_index);
@@ -142,16 +146,16 @@ impl Growing {
     }
 }
 
-/// Why a server should not vote that says this of itself, and whose clock is so far ahead.
+/// Returns the reason why a server should not vote, given its report and clock offset.
 fn fault(look: &Look, ahead: i64, seen: &BTreeSet<u64>) -> Option<String> {
     let own = env!("CARGO_PKG_VERSION");
     if look.version != own {
-        let text = "bring all to the same one first";
-        return Some(format!("it has version {}, the leader {own}; {text}", look.version));
+        let text = "hint: upgrade all servers to the same version first";
+        return Some(format!("it runs version {} but the leader runs {own}; {text}", look.version));
     }
     let unreached = || {
         let (_, reason) = look.unreached.iter().find(|(id, _)| seen.contains(id))?;
-        Some(format!("it does not reach all others: {reason}"))
+        Some(format!("it cannot reach all peers: {reason}"))
     };
     trouble(look, ahead).map(|trouble| trouble.to_string()).or_else(unreached)
 }
@@ -173,9 +177,9 @@ mod tests {
         assert_eq!(fault(&well, SECOND), "");
         assert!(fault(&well, 3 * SECOND).starts_with("its clock is 3.0 s ahead of"));
         let old = Look { version: "0.0.1".to_owned(), ..well.clone() };
-        assert!(fault(&old, 0).starts_with("it has version 0.0.1"));
-        let cut_off = |id| Look { unreached: [(id, "no way".to_owned())].into(), ..well.clone() };
-        assert_eq!(fault(&cut_off(2), 0), "it does not reach all others: no way");
-        assert_eq!(fault(&cut_off(3), 0), "", "nobody reaches that one");
+        assert!(fault(&old, 0).starts_with("it runs version 0.0.1"));
+        let cut_off = |id| Look { unreached: [(id, "no route".to_owned())].into(), ..well.clone() };
+        assert_eq!(fault(&cut_off(2), 0), "it cannot reach all peers: no route");
+        assert_eq!(fault(&cut_off(3), 0), "", "server 3 is unreachable for the leader too");
     }
 }

@@ -1,5 +1,5 @@
-//! ◇ As the leader: how the other servers are, looked at now and then. One whose disk is full or whose clock is wrong answers all the
-//! same, and nobody would know.
+//! The leader's periodic health probe of its peers. A server with a full disk or a skewed clock
+//! still responds to Raft, so nothing else detects these problems.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,34 +13,35 @@ use stead_sys::tasks::Stop;
 
 use super::bootstrap::{Founding, Look};
 
-/// Between two looks.
 const EVERY: Duration = Duration::from_secs(10);
-/// How far clocks may be apart: certificates, leases of nodes and launches of jobs depend on them.
+/// Maximum clock difference to the leader. Certificates, node heartbeat TTLs and periodic jobs
+/// depend on the clock.
 const SKEW: Duration = Duration::from_secs(2);
 
-/// What is wrong with a server that answers.
+/// A problem of a server that is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cluster) enum Trouble {
-    /// The disk with its data has no room.
+    /// The data disk is full or rejects writes.
     Full,
-    /// Its clock is so many nanoseconds ahead of the leader's.
+    /// The clock is ahead of the leader's by this many nanoseconds (negative if behind).
     Clock(i64),
 }
 
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Full => f.write_str("the disk with its data is full, or takes no writes: free some space there, or mend it"),
+            Self::Full => f.write_str("its data disk is full or rejects writes; hint: free disk space or repair the disk"),
             Self::Clock(ahead) => {
                 let way = if *ahead > 0 { "ahead of" } else { "behind" };
                 let seconds = Duration::from_nanos(ahead.unsigned_abs()).as_secs_f64();
-                write!(f, "its clock is {seconds:.1} s {way} the leader's; is NTP running?")
+                write!(f, "its clock is {seconds:.1} s {way} the leader's; hint: check that NTP is running")
             }
         }
     }
 }
 
-/// ◆ What is wrong with a server that says this of itself, and whose clock is so far ahead of the leader's.
+/// Returns the problem of a server, given its report and its clock offset from the leader in
+/// nanoseconds.
 pub(in crate::cluster) fn trouble(look: &Look, ahead: i64) -> Option<Trouble> {
     if look.is_full {
         return Some(Trouble::Full);
@@ -48,7 +49,7 @@ pub(in crate::cluster) fn trouble(look: &Look, ahead: i64) -> Option<Trouble> {
     (Duration::from_nanos(ahead.unsigned_abs()) > SKEW).then_some(Trouble::Clock(ahead))
 }
 
-/// What is wrong with servers, by id. Clones are the same.
+/// Current problems by server ID. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Conditions(Arc<Mutex<BTreeMap<u64, Trouble>>>);
 
@@ -57,7 +58,7 @@ impl Conditions {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Of a server that is as it should be, nothing.
+    /// Returns `None` for a healthy server.
     pub(in crate::cluster) fn of(&self, id: u64) -> Option<Trouble> {
         self.lock().get(&id).copied()
     }
@@ -70,20 +71,21 @@ impl Conditions {
                 tracing::warn!(server = name, "{trouble}");
             }
             (Some(_), None) => {
-                tracing::info!(server = name, "this server is as it should be again");
+                tracing::info!(server = name, "server is healthy again");
             }
             (Some(_), Some(_)) | (None, None) => {}
         }
         known.extend(trouble.map(|trouble| (server.id, trouble)));
     }
 
-    /// Another leads, and looks anew.
+    /// Clears peer health after leadership is lost. The new leader probes the peers itself.
     fn forget(&self) {
         self.lock().clear();
     }
 }
 
-/// Looks while this server leads others. When its own disk is full one leads that has room: nobody could write anything.
+/// Probes the peers while this server leads. If its own disk is full, which would block all writes,
+/// it transfers leadership to a peer with free space.
 pub(crate) async fn watch(founding: Founding, server: Server, stop: Stop) {
     let raft = server.raft();
     let (mut leadership, mut members) = (raft.leadership(), raft.follow_members());
@@ -94,13 +96,13 @@ pub(crate) async fn watch(founding: Founding, server: Server, stop: Stop) {
             conditions.forget();
         }
         let turn = async {
-            // Nobody is there to be looked at, or to lead, beside one that is alone.
+            // A single server has no peer to probe or to transfer leadership to.
             members.wait_for(|members| members.len() > 1).await.ok()?;
             leadership.wait_for(Leadership::is_leader).await.ok()?;
             look_around(&founding).await;
             let trouble = raft.disk_trouble();
             if let Some(trouble) = trouble.as_ref().filter(|_| !was_full) {
-                tracing::warn!("another server is to lead: {trouble}");
+                tracing::warn!("transferring leadership: {trouble}");
             }
             let is_full = trouble.is_some();
             was_full = is_full;
@@ -110,7 +112,7 @@ pub(crate) async fn watch(founding: Founding, server: Server, stop: Stop) {
             tokio::time::sleep(EVERY).await;
             Some(())
         };
-        // Dropped by the stop only.
+        // Cancelled only on shutdown.
         if stop.run_until_cancelled(turn).await.flatten().is_none() {
             return;
         }
@@ -123,7 +125,7 @@ async fn look_around(founding: &Founding) {
     let others = members.iter().filter(|one| one.id != raft.id());
     let looks = others.map(|one| async move { (one, founding.glance(&one.member).await) });
     for (one, looked) in join_all(looks).await {
-        // One that does not answer is missed by others.
+        // Unreachable peers are reported through Raft's last contact instead.
         if let Ok((look, ahead)) = looked {
             conditions.note(one, trouble(&look, ahead));
         }

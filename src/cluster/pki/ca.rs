@@ -1,12 +1,14 @@
-//! ◇ The cluster's own certificate authority: made by its first server, kept by all its servers, so that nobody copies files.
+//! Built-in certificate authority (CA) and join tokens. The first server creates the CA and every
+//! server holds its key, so operators copy no files.
 //!
 //! ```text
-//! data_dir/tls/  ca.pem  cert.pem  key.pem        every agent
-//!                ca-key.pem                       servers: they sign, and check the tokens of those who join
+//! data_dir/tls/  ca.pem  cert.pem  key.pem    every agent
+//!                ca-key.pem                   servers: signs certificates and join tokens
 //! ```
 //!
-//! A token names the authority by its hash, so who joins knows whom to believe, and says what it is good for and until when. It is
-//! signed with a key that follows from the authority's, so any server can check it and none has to remember it.
+//! A join token contains the hash of the CA certificate, a role and an expiry time. The hash lets
+//! the joining agent verify the server. The token's MAC key is derived from the CA key, so any
+//! server can verify a token without storing it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,27 +30,27 @@ use stead_sys::fs::write_atomic;
 use super::tls::Role;
 use crate::agent::config::TlsFiles;
 
-/// Of the files of an agent, beside its own certificate, the one that only servers have.
+/// File name of the CA's private key, which only servers have.
 const KEY: &str = "ca-key.pem";
 
-/// How long an agent's certificate is good for; it is renewed long before ([`super::renewing`]).
+/// Validity of an agent certificate. `CertRenewer` renews it well before expiry.
 const LASTING: Duration = Duration::from_hours(24 * 365);
 
-/// Why there is no authority, or it does not sign.
+/// Failure to load the CA, sign a certificate or verify a join token.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuthorityError {
-    /// A file cannot be read or written.
-    #[error("certificate authority: `{}`", .0.display())]
+    /// A file could not be read or written.
+    #[error("failed to access certificate file `{}`", .0.display())]
     File(PathBuf, #[source] io::Error),
-    /// A key or certificate cannot be made or used.
-    #[error("certificate authority")]
+    /// A key or certificate could not be generated or parsed.
+    #[error("failed to generate or parse a certificate")]
     Certificate(#[from] rcgen::Error),
-    /// The token is none, or good for something else.
-    #[error("the token {0}; `stead operator join-token` on a server makes another")]
+    /// The join token is malformed, expired or from another cluster.
+    #[error("the join token {0}; hint: create a new one with `stead operator join-token` on a server")]
     Token(&'static str),
 }
 
-/// The authority, as a server has it.
+/// The CA certificate and its signing key.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
@@ -61,7 +63,7 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-/// The public half of a key that somebody else has.
+/// Public key of an enrolling agent, in DER.
 struct PublicKey<'a>(&'a [u8]);
 
 impl PublicKeyData for PublicKey<'_> {
@@ -74,7 +76,8 @@ impl PublicKeyData for PublicKey<'_> {
     }
 }
 
-/// It is always the same but for its key, so the certificate need not be read to sign with it.
+/// Returns the CA's certificate parameters. They are constant, so signing does not need to parse
+/// the CA certificate.
 fn params() -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -88,7 +91,7 @@ fn write(path: &Path, text: &str) -> Result<(), AuthorityError> {
 }
 
 impl Authority {
-    /// The one beside these files; none on an agent that does not sign.
+    /// Loads the CA stored next to `files`. Returns `None` if this agent does not hold the CA key.
     pub(crate) fn open(files: &TlsFiles) -> Result<Option<Self>, AuthorityError> {
         let path = files.ca.with_file_name(KEY);
         let read = |path: &Path| {
@@ -106,7 +109,7 @@ impl Authority {
         Ok(Self { issuer, certificate, key })
     }
 
-    /// Makes an authority, and with it the certificate of this server.
+    /// Creates a new CA and issues this server's certificate.
     pub(crate) fn found(files: &TlsFiles, region: &str) -> Result<(), AuthorityError> {
         let key = KeyPair::generate()?;
         let certificate = params()?.self_signed(&key)?.pem();
@@ -117,7 +120,7 @@ impl Authority {
         keep(files, all, Some(&authority.key))
     }
 
-    /// A certificate for whoever has the other half of this key, followed by the authority's.
+    /// Issues a certificate for `public_key`. Returns it in PEM, followed by the CA certificate.
     pub(in crate::cluster) fn sign(
         &self,
         public_key: &[u8],
@@ -127,9 +130,10 @@ impl Authority {
         let name = format!("{}.{region}.nomad", name(role));
         let mut params = CertificateParams::new(vec![name.clone()])?;
         params.distinguished_name.push(DnType::CommonName, name);
-        // Else it follows from the key, which a renewal keeps; RFC 5280, section 4.1.2.2, wants each once.
+        // The default serial is derived from the key, which a renewal reuses. RFC 5280, section
+        // 4.1.2.2, requires unique serials.
         params.serial_number = Some(stead_sys::ids::random_u64().into());
-        // It begins long ago: many a small machine wakes up in 1970.
+        // Valid from the epoch, because hosts without a hardware clock boot in 1970.
         let now = Duration::from_nanos(clock::unix_nanos().unsigned_abs());
         params.not_before = rcgen::date_time_ymd(1970, 1, 1);
         params.not_after = params.not_before + now + LASTING;
@@ -141,7 +145,7 @@ impl Authority {
         &self.certificate
     }
 
-    /// What other servers need to sign too.
+    /// Returns the CA key in PEM, for sharing with a joining server.
     pub(in crate::cluster) fn key(&self) -> &str {
         &self.key
     }
@@ -154,11 +158,11 @@ impl Authority {
 
     fn mac(&self, signed: &[u8]) -> Hmac<Sha256> {
         let key = Sha256::new().chain_update("join token").chain_update(&self.key).finalize();
-        let mac = Hmac::<Sha256>::new_from_slice(&key).expect("a key of any length will do");
+        let mac = Hmac::<Sha256>::new_from_slice(&key).expect("HMAC accepts keys of any length");
         mac.chain_update(signed)
     }
 
-    /// A token with which agents join as `role` until then.
+    /// Creates a join token for `role` that expires at `until`.
     pub(in crate::cluster) fn token(
         &self,
         role: Role,
@@ -171,7 +175,7 @@ impl Authority {
         Ok(BASE64URL_NOPAD.encode(&[&signed[..], &mac].concat()))
     }
 
-    /// What somebody may join as who has this token.
+    /// Verifies a join token and returns the role it grants.
     pub(in crate::cluster) fn check(
         &self,
         token: &str,
@@ -181,19 +185,19 @@ impl Authority {
         let (signed, mac) = bytes
             .split_at_checked(41)
             .filter(|(_, mac)| mac.len() == 32)
-            .ok_or(AuthorityError::Token("is not one"))?;
+            .ok_or(AuthorityError::Token("is malformed"))?;
         self.mac(signed)
             .verify_slice(mac)
-            .map_err(|_| AuthorityError::Token("was made by another cluster"))?;
+            .map_err(|_| AuthorityError::Token("was issued by another cluster"))?;
         let until = signed[32..40].iter().fold(0, |number, byte| number << 8 | i64::from(*byte));
         if now.0 >= until {
-            return Err(AuthorityError::Token("has run out"));
+            return Err(AuthorityError::Token("has expired"));
         }
         Ok(if signed[40] == 1 { Role::Server } else { Role::Client })
     }
 }
 
-/// What a role is called in certificates.
+/// Returns the role's name in certificates.
 pub(in crate::cluster) fn name(role: Role) -> &'static str {
     match role {
         Role::Server => "server",
@@ -205,20 +209,20 @@ pub(in crate::cluster) fn hash_of(certificate: &CertificateDer<'_>) -> [u8; 32] 
     Sha256::digest(certificate).into()
 }
 
-/// The hash of the authority that a token names; none when it is no token.
+/// Returns the CA hash in a join token, or `None` if the token is malformed.
 pub(crate) fn named_by(token: &str) -> Option<[u8; 32]> {
     let bytes = BASE64URL_NOPAD.decode(token.trim().as_bytes()).ok()?;
     bytes.get(..32)?.try_into().ok()
 }
 
-/// Whether a token is of another authority than that of these files.
+/// Returns whether the token was issued by a different CA than the one in `files`.
 pub(crate) fn names_another(token: &str, files: &TlsFiles) -> bool {
     let known = CertificateDer::from_pem_file(&files.ca).ok().map(|known| hash_of(&known));
     known.is_some() && named_by(token).is_some_and(|named| Some(named) != known)
 }
 
-/// Keeps what an agent has: the authority's certificate, its own, and its key. Its own certificate comes last, and the one before
-/// it goes first: while it is there, all is.
+/// Stores the CA certificate and the agent's certificate and key. The agent's certificate is
+/// removed first and written last, so its presence means that the set is complete.
 pub(in crate::cluster) fn keep(
     files: &TlsFiles,
     (authority, own, key): (&str, &str, String),
@@ -240,7 +244,7 @@ pub(in crate::cluster) fn keep(
     write(&files.cert, own)
 }
 
-/// Keeps another certificate for the same key.
+/// Replaces the agent's certificate with a renewed one for the same key.
 pub(in crate::cluster) fn renew(files: &TlsFiles, own: &str) -> Result<(), AuthorityError> {
     write(&files.cert, own)
 }
@@ -264,7 +268,7 @@ mod tests {
             assert_eq!(named_by(&token), Some(own.hash().unwrap()));
             assert_eq!(own.check(&token, Timestamp(999)).unwrap(), role);
             let said = |refused: Result<Role, AuthorityError>| refused.unwrap_err().to_string();
-            assert!(said(own.check(&token, Timestamp(1_000))).contains("has run out"));
+            assert!(said(own.check(&token, Timestamp(1_000))).contains("has expired"));
             assert!(said(other.check(&token, Timestamp(1))).contains("another cluster"));
             let mut bytes = BASE64URL_NOPAD.decode(token.as_bytes()).unwrap();
             for at in 0..bytes.len() {

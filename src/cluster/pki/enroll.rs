@@ -1,6 +1,7 @@
-//! ◇ An agent without a certificate gets one from a server, for a token.
+//! Enrollment: an agent exchanges a join token for its first certificate.
 //!
-//! It believes whoever shows the authority that the token names, and shows the token to nobody else. Its key never leaves it.
+//! The agent sends the token only to a server whose chain contains the CA pinned in the token. The
+//! agent's private key never leaves the host.
 
 use std::sync::Arc;
 
@@ -31,31 +32,30 @@ use crate::agent::config::TlsFiles;
 use crate::cluster::rpc::connection::{DIAL, connect, within};
 use crate::cluster::{FORWARD, Refusal, RpcError, whole};
 
-/// Where it is asked for.
 pub(in crate::cluster) const JOIN: &str = "/join";
-/// Neither question nor answer is longer.
+/// Size limit of the request and the response.
 pub(in crate::cluster) const LONGEST: usize = 64 * 1024;
 
-/// Asks for a certificate.
+/// Request for a first certificate.
 #[derive(Serialize, Deserialize)]
 struct Ask {
     token: String,
-    /// Base64.
+    /// DER, encoded in Base64.
     public_key: String,
     is_server: bool,
     region: String,
 }
 
-/// What an agent gets.
+/// The issued certificate and the CA certificate, in PEM.
 #[derive(Serialize, Deserialize)]
 struct Given {
     authority: String,
     certificate: String,
-    /// For servers, which sign too.
+    /// Sent only to servers, which also sign certificates.
     authority_key: Option<String>,
 }
 
-/// Answers [`Ask`].
+/// Handles an `EnrollRequest`.
 pub(in crate::cluster) fn answer(
     authority: Option<&Authority>,
     body: &[u8],
@@ -68,13 +68,14 @@ pub(in crate::cluster) fn answer(
     let denied = |error: ca::AuthorityError| refused(Kind::Denied, error::chain(&error));
     let role = authority.check(&ask.token, now).map_err(denied)?;
     if ask.is_server && role != Role::Server {
-        let text = "the token is for clients only; `stead operator join-token` without -client makes one for servers";
+        let text = "the join token is for clients only; hint: create a server token with `stead operator \
+         join-token`, without -client";
         return Err(refused(Kind::Denied, text.to_owned()));
     }
     let role = if ask.is_server { Role::Server } else { Role::Client };
     let public_key = STANDARD.decode(&ask.public_key).unwrap_or_default();
     let certificate = authority.sign(&public_key, role, &ask.region).map_err(denied)?;
-    tracing::info!(role = ca::name(role), "an agent gets its certificate");
+    tracing::info!(role = ca::name(role), "issued a certificate to a joining agent");
     let given = Given {
         authority: authority.certificate().to_owned(),
         certificate,
@@ -84,11 +85,11 @@ pub(in crate::cluster) fn answer(
 }
 
 pub(in crate::cluster) fn signs_nothing() -> RpcError {
-    let text = "this server's certificates come from files, so it makes none for others";
+    let text = "this server uses operator-supplied certificates and cannot issue new ones";
     RpcError::new(Kind::Invalid, text)
 }
 
-/// Gets a certificate from the server at `address` and keeps it in `files`.
+/// Obtains a certificate from the server at `address` and stores it in `files`.
 pub(crate) async fn join(
     files: &TlsFiles,
     (address, token): (&str, &str),
@@ -122,14 +123,14 @@ async fn send(
     let other = format!("server at {address}");
     let away = |error: &dyn std::fmt::Display| RpcError::away(format!("{other}: {error}"));
     let wrong = |text: &str| RpcError::new(Kind::Invalid, text);
-    let authority = ca::named_by(token).ok_or_else(|| wrong("the join token is not one"))?;
+    let authority = ca::named_by(token).ok_or_else(|| wrong("the join token is malformed"))?;
     let name = ServerName::try_from(format!("server.{region}.nomad"));
-    let name = name.map_err(|_| wrong("the region makes no host name"))?;
+    let name = name.map_err(|_| wrong("the region is not valid in a host name"))?;
     let secured = connector(authority)?.connect(name, connect(address).await?);
     let secured = within(&other, DIAL, secured).await?.map_err(|error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         if matches!(cause, Some(Error::InvalidCertificate(_))) {
-            // It is there, and not the one that the token names.
+            // The server is reachable but does not have the pinned CA, so retrying is pointless.
             RpcError::new(Kind::Denied, format!("{other}: {error}"))
         } else {
             away(&error)
@@ -138,7 +139,7 @@ async fn send(
     let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(secured)).await;
     let (mut sender, connection) = shaken.map_err(|error| away(&error))?;
     tasks.spawn("join", async move {
-        // What goes wrong on it is told to whoever waits for the answer.
+        // Connection errors reach the caller through the pending request.
         drop(connection.await);
     });
     let request = Request::post(format!("https://agent{JOIN}")).body(whole(question));
@@ -169,7 +170,7 @@ fn connector(authority: [u8; 32]) -> Result<TlsConnector, RpcError> {
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-/// Believes servers of the authority that has this hash. They show it beside their own certificate.
+/// Trusts servers whose certificate chain contains the CA with this hash.
 #[derive(Debug)]
 struct Named {
     authority: [u8; 32],

@@ -1,4 +1,4 @@
-//! ◇ Certificates that are read again when their files change, so that whoever renews them need not restart the agent.
+//! Reloads certificates when their files change, so that renewal needs no restart.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,28 +9,29 @@ use stead_sys::error;
 
 use super::tls::TlsError;
 
-/// When each of the files changed.
+/// Modification time of each file.
 type Changed = Vec<Option<SystemTime>>;
 
-/// What is made of a certificate, its key and an authority.
+/// A value built from certificate files and rebuilt when they change.
 pub(crate) struct Renewed<T> {
     paths: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
-    /// Locked while the files are read, so that only one connection does that.
+    /// Held while the files are read, so that only one connection reloads them.
     known: Mutex<Known<T>>,
 }
 
 struct Known<T> {
-    /// What is in use, and of which files it was made.
+    /// The current value, and the modification times of the files it was built from.
     made: T,
     of: Changed,
-    /// The last files that were of no use: they are tried again, but told of once.
+    /// Modification times of the last files that failed to load. They are retried, but logged only
+    /// once.
     refused: Option<Changed>,
 }
 
 impl<T: Clone> Renewed<T> {
-    /// Has `read` make it of the files at `paths`. They have to be right this time; later ones that are not are told in the log, and
-    /// change nothing.
+    /// Builds the value with `read`. The first load must succeed. A later failure is logged and
+    /// keeps the previous value.
     pub(crate) fn open<'a>(
         paths: impl IntoIterator<Item = &'a PathBuf>,
         read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
@@ -40,21 +41,21 @@ impl<T: Clone> Renewed<T> {
         Ok(Self { paths, read: Box::new(read), known })
     }
 
-    /// The newest: for each connection a call of the system for each file tells whether there is a newer one.
+    /// Returns the current value, reloading it first if a file changed. Costs one `stat` per file.
     pub(crate) fn newest(&self) -> T {
         let changed = changed(&self.paths);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.of != changed {
             match (self.read)() {
                 Ok(renewed) => {
-                    tracing::info!(files = ?self.paths, "a new certificate is in use");
+                    tracing::info!(files = ?self.paths, "reloaded the TLS certificate");
                     (known.made, known.of) = (renewed, changed);
                 }
                 Err(_) if known.refused.as_ref() == Some(&changed) => {}
-                // The next file may be on its way, or the right to read it.
+                // The other files may not be written or readable yet.
                 Err(error) => {
                     known.refused = Some(changed);
-                    tracing::warn!(error = %error::chain(&error), "the certificate of before stays in use");
+                    tracing::warn!(error = %error::chain(&error), "failed to reload the TLS certificate; keeping the previous one");
                 }
             }
         }
@@ -111,6 +112,6 @@ mod tests {
         let key_age = renewed.known.lock().unwrap().refused.as_ref().unwrap()[1].unwrap();
         std::fs::File::open(&key).unwrap().set_modified(key_age).unwrap();
         age(3);
-        assert_eq!(renewed.newest().cert[0], third, "what failed is tried again");
+        assert_eq!(renewed.newest().cert[0], third, "a failed load is retried");
     }
 }

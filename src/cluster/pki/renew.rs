@@ -1,5 +1,6 @@
-//! ◇ Renews this agent's certificate long before it runs out, where it is of the cluster's own authority: a server signs its own, a
-//! node asks one. The key stays, so that the two files belong together at any moment.
+//! Renews a certificate from the built-in CA well before it expires. A server signs its own, and a
+//! client requests one from a server. The key is reused, so the certificate and key files always
+//! match.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,28 +22,29 @@ use crate::agent::config::TlsFiles;
 use crate::cluster::RpcError;
 use crate::cluster::rpc::server_picker::Way;
 
-/// Where it is asked for.
 pub(in crate::cluster) const RENEW: &str = "/renew";
-/// So long before its end a certificate is renewed: who was away for months still gets in.
+/// Remaining validity at which a certificate is renewed. An agent that was off for months can still
+/// connect.
 const AHEAD: Duration = Duration::from_hours(24 * 240);
-/// How often it is looked at …
+/// Longest interval between expiry checks.
 const LOOK: Duration = Duration::from_hours(24);
-/// … but sooner at first: it may have been made before the machine knew the time …
+/// First interval between expiry checks. Short, because the certificate may have been issued before
+/// the clock was set.
 const FIRST_LOOK: Duration = Duration::from_mins(1);
-/// … and how soon again when it could not be renewed.
+/// Delay after a failed renewal.
 const AGAIN: Duration = Duration::from_hours(1);
-/// How long a server may take to answer.
+/// Timeout of the renewal RPC.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Asks for a certificate for a key that has one.
+/// Request for a new certificate for an existing key.
 #[derive(Serialize, Deserialize)]
 struct Ask {
-    /// Base64.
+    /// DER, encoded in Base64.
     public_key: String,
     region: String,
 }
 
-/// Answers [`Ask`]: whoever asks gets what it had.
+/// Handles a `RenewRequest`. The new certificate has the caller's current role.
 pub(in crate::cluster) fn answer(
     authority: Option<&Authority>,
     role: Role,
@@ -57,16 +59,16 @@ pub(in crate::cluster) fn answer(
     serde_json::to_vec(&signed).map_err(|e| refused(Kind::Internal, &e))
 }
 
-/// Who signs.
+/// Issuer of the renewed certificate.
 #[derive(Debug)]
 pub(crate) enum Signer {
-    /// This agent, a server.
+    /// This agent, which is a server.
     Own(Arc<Authority>),
-    /// A server.
+    /// A remote server.
     Server(Box<Way>),
 }
 
-/// Keeps one agent's certificate good.
+/// Renews this agent's certificate.
 #[derive(Debug)]
 pub(crate) struct Renewing {
     pub files: TlsFiles,
@@ -75,7 +77,7 @@ pub(crate) struct Renewing {
 }
 
 impl Renewing {
-    /// Looks less and less often, in the end once a day, until told to stop.
+    /// Checks the expiry until `stop`, doubling the interval up to one day.
     pub(crate) async fn run(self, stop: Stop) {
         let mut look = FIRST_LOOK;
         loop {
@@ -90,7 +92,7 @@ impl Renewing {
         }
     }
 
-    /// Gives the time until the next look.
+    /// Renews the certificate and returns the delay until the next check.
     async fn renew(&self) -> Duration {
         let cert = self.files.cert.display();
         match self.signed().await.and_then(|signed| Ok(ca::renew(&self.files, &signed)?)) {
@@ -101,13 +103,13 @@ impl Renewing {
             Err(error) if valid_for(&self.files.cert).is_zero() => {
                 tracing::error!(
                     %cert, %error,
-                    "this agent's certificate has run out: get a token with `stead operator join-token` on a server, and start \
-                     this agent once with `-join-token`"
+                    "this agent's certificate has expired; hint: run `stead operator \
+                     join-token` on a server, then start this agent once with `-join-token`"
                 );
                 AGAIN
             }
             Err(error) => {
-                tracing::warn!(%cert, %error, "this agent's certificate is not renewed yet");
+                tracing::warn!(%cert, %error, "failed to renew this agent's certificate");
                 AGAIN
             }
         }
@@ -115,7 +117,7 @@ impl Renewing {
 
     async fn signed(&self) -> Result<String, RpcError> {
         let key = std::fs::read_to_string(&self.files.key).map_err(|error| {
-            RpcError::new(Kind::Internal, format!("`{}`: {error}", self.files.key.display()))
+            RpcError::new(Kind::Internal, format!("failed to read `{}`: {error}", self.files.key.display()))
         })?;
         let key = KeyPair::from_pem(&key).map_err(AuthorityError::from)?;
         match &self.signer {
@@ -137,12 +139,13 @@ impl From<AuthorityError> for RpcError {
     }
 }
 
-/// As [`time_left`], for who replaces it: one that cannot be read is as bad as one that has ended.
+/// Like [`time_left`], but treats an unreadable certificate as expired.
 pub(crate) fn valid_for(cert: &Path) -> Duration {
     time_left(cert).unwrap_or_default()
 }
 
-/// How long the certificate in this file is still good for; none when the file holds no certificate.
+/// Returns the remaining validity of the certificate in `cert`, or `None` if the file has no valid
+/// certificate.
 pub(crate) fn time_left(cert: &Path) -> Option<Duration> {
     let chain = certificates(cert).ok()?;
     let (_, own) = parse_x509_certificate(chain.first()?).ok()?;

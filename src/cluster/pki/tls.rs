@@ -1,8 +1,9 @@
-//! ◇ Who may speak: certificates of the cluster's own authority, on both sides, with the agent's role in them.
+//! Mutual TLS between agents. Both ends present a certificate from the cluster's CA that names
+//! their role.
 //!
-//! Nomad: a server's certificate carries the name `server.<region>.nomad` and a client's `client.<region>.nomad`, as
-//! `tls cert create` makes them. Neither address nor node is in a certificate: an address is no identity, and a node
-//! proves itself by its secret.
+//! As in Nomad and `tls cert create`, a server's certificate has the name `server.<region>.nomad`
+//! and a client's has `client.<region>.nomad`. Certificates contain no address or node ID. An
+//! address is not an identity, and a node authenticates with its secret.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,67 +21,63 @@ use super::reload::Renewed;
 use crate::agent::config::TlsFiles;
 use crate::cluster::{FORWARD, REVERSE, RpcError};
 
-/// Why there is no TLS.
+/// Failure to load the TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
-    /// A file cannot be read, or holds no PEM of that kind.
-    #[error("tls: `{}`: read {what} in PEM", path.display())]
+    /// A file is unreadable or lacks the expected PEM section.
+    #[error("tls: `{}`: failed to read {what} in PEM format", path.display())]
     File {
-        /// The file.
         path: PathBuf,
-        /// What was looked for.
+        /// The expected content.
         what: &'static str,
-        /// Why.
         #[source]
         source: rustls::pki_types::pem::Error,
     },
-    /// A file holds none.
-    #[error("tls: `{}`: it holds no certificate in PEM", .0.display())]
+    /// A file contains no certificate.
+    #[error("tls: `{}` contains no PEM certificate", .0.display())]
     Empty(PathBuf),
-    /// The authority's certificate is none.
-    #[error("tls: `{}`: use as certificate authority", .0.display())]
+    /// The CA certificate is invalid.
+    #[error("tls: `{}` is not a valid CA certificate", .0.display())]
     Authority(PathBuf, #[source] rustls::Error),
-    /// Certificate and key do not belong together, or cannot be used.
-    #[error("tls: use certificate `{}` with key `{}`", cert.display(), key.display())]
+    /// The certificate and key do not match or are unsupported.
+    #[error("tls: failed to use certificate `{}` with key `{}`", cert.display(), key.display())]
     Certificate {
-        /// The certificate's file.
         cert: PathBuf,
-        /// The key's file.
         key: PathBuf,
-        /// Why not.
         #[source]
         source: rustls::Error,
     },
-    /// The authority cannot check the other side.
-    #[error("tls: check the other side by the certificate authority")]
+    /// No client certificate verifier can be built from the CA.
+    #[error("tls: failed to build a certificate verifier from the CA")]
     Verifier(#[source] rustls::server::VerifierBuilderError),
-    /// The region makes no name.
-    #[error("tls: region `{0}` makes no host name; use letters, digits and `-`")]
+    /// The region is not valid in a DNS name.
+    #[error("tls: invalid region `{0}`: expected only letters, digits and `-`")]
     Region(String),
-    /// Our own certificate is for something else.
-    #[error("tls: `{}`: {names}, but this agent is a {role} of region `{region}`: make it one with the name `{role}.{region}.nomad`, or start it once with `-join-token` and a token of `stead operator join-token`", path.display())]
+    /// This agent's certificate is for another role or region.
+    #[error("tls: `{}`: {names}, but this agent is a {role} in region `{region}`; hint: issue a \
+     certificate for `{role}.{region}.nomad`, or start the agent once with `-join-token` and \
+     a token from `stead operator join-token`", path.display())]
     Role {
-        /// The file.
         path: PathBuf,
-        /// What it is for.
+        /// Description of the names in the certificate.
         names: String,
-        /// What the agent is.
+        /// The agent's role.
         role: &'static str,
-        /// Where.
         region: String,
     },
 }
 
-/// What the holder of a certificate may do.
+/// The role that a certificate grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cluster) enum Role {
-    /// Everything.
+    /// May make every call.
     Server,
-    /// What nodes do, and whatever the API lets those do who ask it: with a token, or all of it while there are none.
+    /// May make node calls and forward API requests, which are subject to ACLs if those are
+    /// enabled.
     Client,
 }
 
-/// TLS of this agent.
+/// This agent's TLS configuration for RPC.
 #[derive(Clone)]
 pub(crate) struct Tls {
     sides: Arc<Renewed<Sides>>,
@@ -88,7 +85,7 @@ pub(crate) struct Tls {
     files: Arc<TlsFiles>,
 }
 
-/// How connections are secured, by the files as they were at one time.
+/// Acceptor and connectors built from one version of the files.
 #[derive(Clone)]
 struct Sides {
     acceptor: TlsAcceptor,
@@ -108,7 +105,7 @@ impl Sides {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        // Who is about to join has no certificate yet, and may do nothing but ask for one.
+        // An enrolling agent has no certificate yet. It may only request one.
         let verifier = if files.is_own { verifier.allow_unauthenticated() } else { verifier };
         let verifier = verifier.build().map_err(TlsError::Verifier)?;
         let mut acceptor = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -133,7 +130,7 @@ impl Sides {
     }
 }
 
-/// The names of a region's certificates.
+/// Certificate names of a region.
 #[derive(Debug, Clone)]
 struct Names {
     server: ServerName<'static>,
@@ -149,7 +146,7 @@ impl Names {
         Ok(Self { server: name("server")?, client: name("client")? })
     }
 
-    /// The role in a certificate, or what it is for.
+    /// Returns the certificate's role, or a description of the names it has instead.
     fn role(&self, certificate: &CertificateDer<'_>) -> Result<Role, String> {
         let parsed = ParsedCertificate::try_from(certificate).map_err(|error| error.to_string())?;
         if verify_server_name(&parsed, &self.server).is_ok() {
@@ -163,11 +160,11 @@ impl Names {
     }
 }
 
-/// What is wrong with a certificate.
+/// Describes a certificate name mismatch.
 fn valid_for(error: &CertificateError) -> String {
     match error {
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-            "the certificate has no name (a common name does not count, only alternative names do)"
+            "the certificate has no subject alternative name (the common name is ignored)"
                 .to_owned()
         }
         CertificateError::NotValidForNameContext { presented, .. } => {
@@ -178,7 +175,8 @@ fn valid_for(error: &CertificateError) -> String {
     }
 }
 
-/// `DnsName("x")` is what rustls says of a name; people say x. The name may come from anybody.
+/// Unwraps rustls's `DnsName("x")` to `x`. The name is untrusted, so it is truncated and control
+/// characters are replaced.
 fn bare(name: &str) -> String {
     let inner = name.split_once("(\"").and_then(|(_, rest)| rest.strip_suffix("\")"));
     let shown =
@@ -193,14 +191,14 @@ impl std::fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Reads the files, and checks that they are for an agent of this `region` that is a server, or is not.
+    /// Loads the files and checks that the certificate matches the agent's region and role.
     pub(crate) fn load(files: &TlsFiles, region: &str, is_server: bool) -> Result<Self, TlsError> {
         let own = certificates(&files.cert)?;
         check_own(&Names::of(region)?, &own, files, region, is_server)?;
         Self::unchecked(files, region)
     }
 
-    /// Reads the files, whatever the certificate is for.
+    /// Loads the files without checking the certificate's names.
     pub(in crate::cluster) fn unchecked(files: &TlsFiles, region: &str) -> Result<Self, TlsError> {
         let names = Names::of(region)?;
         let files = Arc::new(files.clone());
@@ -214,86 +212,89 @@ impl Tls {
         self.sides.newest().acceptor
     }
 
-    /// To make calls.
+    /// Returns the connector for outbound calls.
     pub(in crate::cluster) fn forward(&self) -> TlsConnector {
         self.sides.newest().forward
     }
 
-    /// To be called on.
+    /// Returns the connector for reverse connections.
     pub(in crate::cluster) fn reverse(&self) -> TlsConnector {
         self.sides.newest().reverse
     }
 
-    /// The name every server's certificate has.
+    /// Returns the name in every server certificate.
     pub(in crate::cluster) fn server_name(&self) -> ServerName<'static> {
         self.names.server.clone()
     }
 
-    /// What the one who holds this certificate, which is of our authority, may do.
+    /// Returns the role of a peer whose certificate the handshake has verified.
     pub(in crate::cluster) fn role(
         &self,
         certificate: Option<&CertificateDer<'_>>,
     ) -> Result<Role, RpcError> {
         let role = match certificate {
             Some(certificate) => self.names.role(certificate),
-            None => Err("there is no certificate".to_owned()),
+            None => Err("no client certificate was presented".to_owned()),
         };
         role.map_err(|names| {
             let (server, client) = (self.names.server.to_str(), self.names.client.to_str());
-            let reason = format!("{names}; agents of this region have `{client}` or `{server}`");
+            let reason = format!("{names}; expected `{client}` or `{server}`");
             RpcError::new(Kind::Denied, reason)
         })
     }
 
-    /// Why a connection to `other` was not made secure, and what to do.
+    /// Explains a failed handshake with `remote`.
     pub(in crate::cluster) fn failed(&self, other: &str, error: &std::io::Error) -> RpcError {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
         let denied = |text: String| RpcError::new(Kind::Denied, format!("{other}: TLS: {text}"));
         match cause {
             Some(rustls::Error::InvalidCertificate(
-                // Two authorities of the same name differ in what they sign only.
+                // A different CA with the same subject name shows up as a bad signature.
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
             )) => denied(format!(
-                "its certificate is not of our authority, `{}`",
+                "its certificate was not issued by this agent's CA, `{}`",
                 self.files.ca.display()
             )),
             Some(rustls::Error::InvalidCertificate(
                 error @ CertificateError::NotValidForNameContext { .. },
             )) => denied(format!(
-                "{}; a server of this region has `{}`",
+                "{}; expected `{}` for a server in this region",
                 valid_for(error),
                 self.names.server.to_str()
             )),
             Some(rustls::Error::InvalidCertificate(error)) => {
-                denied(format!("its certificate: {error}"))
+                denied(format!("invalid certificate: {error}"))
             }
             Some(rustls::Error::NoCertificatesPresented) => {
-                denied("it shows no certificate".to_owned())
+                denied("it presented no certificate".to_owned())
             }
             Some(rustls::Error::AlertReceived(_)) => self.ended(other, &error.to_string()),
             Some(rustls::Error::InvalidMessage(_)) => denied(
-                "it does not speak TLS; the RPC port (4647) of an agent with `tls { rpc = true }` does"
+                "the remote end does not use TLS; expected the RPC port (4647) of an agent \
+                 with `tls { rpc = true }`"
                     .to_owned(),
             ),
             Some(_) | None => RpcError::away(format!("{other}: TLS: {error}")),
         }
     }
 
-    /// Why a secure connection to `other` ended, and what to do. In TLS 1.3 a certificate is refused only after the
-    /// one who showed it has finished, and HTTP/2 keeps of that no more than the text.
+    /// Explains why a connection to `remote` closed. TLS 1.3 rejects a client certificate only
+    /// after the client has finished the handshake, and HTTP/2 preserves only the alert's text.
     pub(in crate::cluster) fn ended(&self, other: &str, text: &str) -> RpcError {
         if !text.contains("received fatal alert") {
             return RpcError::away(format!("{other}: {text}"));
         }
         let (cert, authority) = (self.files.cert.display(), self.files.ca.display());
         let reason = format!(
-            "{other}: it refuses our certificate, `{cert}`: {text}; all agents need certificates of one authority, ours is `{authority}`"
+            "{other}: it rejected this agent's certificate, `{cert}`: {text}; hint: all \
+             agents need certificates from the same CA, and this agent's CA is `{authority}`"
         );
         RpcError::new(Kind::Denied, reason)
     }
 }
 
-/// A certificate that others would refuse is refused here, where its owner sees it.
+/// Rejects at startup a certificate that peers would reject, so that the error appears on the
+/// misconfigured agent.
 fn check_own(
     names: &Names,
     chain: &[CertificateDer<'static>],
@@ -312,7 +313,7 @@ fn check_own(
     Err(TlsError::Role { path: files.cert.clone(), names, role, region: region.to_owned() })
 }
 
-/// The certificate in one file with the key in another.
+/// Loads a certificate chain and its private key.
 pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
     let secret = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsError::File {
         path: key.to_owned(),
@@ -325,7 +326,7 @@ pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<CertifiedKey, Tls
     })
 }
 
-/// All authorities in a file: there are two while one takes the place of another.
+/// Loads all CA certificates in a file. There are two during a CA rotation.
 pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {

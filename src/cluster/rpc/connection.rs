@@ -1,4 +1,4 @@
-//! ◇ A connection on which calls are made, whoever dialled it.
+//! Calling side of one HTTP/2 RPC connection, regardless of which end dialed it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,58 +24,61 @@ use tokio::sync::watch;
 use crate::cluster::pki::tls::Tls;
 use crate::cluster::{Body, Refusal, RpcError, whole};
 
-/// A silent other side is asked whether it is there …
+/// Interval between HTTP/2 pings on an idle connection.
 pub(in crate::cluster) const ALIVE_EVERY: Duration = Duration::from_secs(10);
-/// … and must answer within this.
+/// Time the remote end has to acknowledge a ping.
 pub(in crate::cluster) const ALIVE_WITHIN: Duration = Duration::from_secs(10);
-/// One that confirms nothing of what is sent for so long is gone (`TCP_USER_TIMEOUT`, tcp(7)): the kernel would go on for 15 minutes.
+/// Time sent data may stay unacknowledged before the connection closes (`TCP_USER_TIMEOUT`,
+/// tcp(7)). The kernel's default is about 15 minutes.
 const UNHEARD: Duration = Duration::from_secs(4);
-/// How long reaching somebody may take.
+/// Timeout of each step of connecting: TCP, TLS and HTTP/2.
 pub(in crate::cluster) const DIAL: Duration = Duration::from_secs(5);
-/// So long after an attempt another is made. The kernel repeats its first packet after 1, 3 and 7 seconds, and a network that was cut may
-/// be whole again much sooner.
+/// Delay before starting another concurrent TCP connect. The kernel retransmits a SYN only after 1,
+/// 3 and 7 seconds, and a partition may heal much sooner.
 const ANEW: Duration = Duration::from_millis(500);
-/// No answer of a server that is taken whole may be longer: allocations of a node, each with its job.
+/// Size limit of a buffered response from a server. The largest is a node's allocations, each with
+/// its job.
 const LONGEST_OF_SERVER: usize = 256 * 1024 * 1024;
-/// So much of one answer may wait for whoever reads it …
+/// HTTP/2 flow-control window of one stream.
 pub(in crate::cluster) const STREAM_WINDOW: u32 = 1024 * 1024;
-/// … and so much of all: more than there can be, so that nobody who stops reading stops the others.
+/// HTTP/2 flow-control window of the connection. It is the maximum, so that a stalled reader cannot
+/// block other streams.
 pub(in crate::cluster) const LINE_WINDOW: u32 = i32::MAX as u32;
-/// How long the end of a connection may take to be noticed after a call on it failed.
+/// Time to wait for the connection's close reason after a call fails.
 const NOTICED: Duration = Duration::from_millis(200);
 
-/// A connection on which calls are made. Clones share it.
+/// An HTTP/2 connection for sending RPCs. Cheap to clone; clones share the connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
     sender: SendRequest<Body>,
-    /// Who is called, for errors.
+    /// Name of the remote end, for errors.
     other: Arc<str>,
-    /// Answers that are taken whole may not be longer.
+    /// Size limit of a buffered response.
     longest: usize,
     made: Instant,
-    /// Why it ended; nothing while it lasts.
+    /// Close reason, or `None` while the connection is open.
     ended: watch::Receiver<Option<RpcError>>,
 }
 
-/// Why a request gave no answer.
+/// A request that received no response.
 #[derive(Debug)]
 pub(in crate::cluster) struct Lost {
     pub error: RpcError,
-    /// Whether it was on its way: it may have been heard all the same.
+    /// Whether the request was sent. If so, the remote end may have processed it.
     pub was_sent: bool,
 }
 
-/// Who is called.
+/// The remote end of a connection.
 #[derive(Debug, Clone)]
 pub(in crate::cluster) struct Other {
-    /// For errors: `server at 10.0.0.1:4647`.
+    /// Name for errors, such as `server at 10.0.0.1:4647`.
     pub name: String,
-    /// Answers that are taken whole may not be longer.
+    /// Size limit of a buffered response.
     pub longest: usize,
 }
 
 impl Line {
-    /// Reaches a server.
+    /// Connects to a server.
     pub(in crate::cluster) async fn dial(
         address: &str,
         tls: &Tls,
@@ -90,7 +93,7 @@ impl Line {
         Self::over(secured, other, tls, tasks).await
     }
 
-    /// Makes calls on a connection that is there.
+    /// Starts an HTTP/2 client on an established stream.
     pub(in crate::cluster) async fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         Other { name: other, longest }: Other,
@@ -112,10 +115,10 @@ impl Line {
         tasks.spawn("line", async move {
             let why = tokio::select! {
                 biased;
-                () = stop.cancelled() => RpcError::away(format!("{name}: this agent stops")),
-                // Dropped by the stop only.
+                () = stop.cancelled() => RpcError::away(format!("{name}: this agent is shutting down")),
+                // Cancelled only on shutdown.
                 ended = connection => match ended {
-                    Ok(()) => RpcError::away(format!("{name}: it closed the connection")),
+                    Ok(()) => RpcError::away(format!("{name}: connection closed by the remote end")),
                     Err(error) => tls.ended(&name, &error::chain(&error)),
                 },
             };
@@ -124,30 +127,29 @@ impl Line {
         Ok(Self { sender, other: other.into(), longest, made: clock::monotonic(), ended })
     }
 
-    /// The same, when it is known better who is called.
+    /// Renames the remote end once it has identified itself.
     pub(in crate::cluster) fn called(self, name: String) -> Self {
         Self { other: name.into(), ..self }
     }
 
-    /// Since when there is this connection.
+    /// Returns when the connection was established.
     pub(in crate::cluster) fn made(&self) -> Instant {
         self.made
     }
 
-    /// Whether no call can be made any more.
     pub(in crate::cluster) fn is_closed(&self) -> bool {
         self.sender.is_closed() || self.ended.borrow().is_some()
     }
 
-    /// Completes when no call can be made any more, and says why.
+    /// Waits until the connection closes and returns the reason.
     pub(in crate::cluster) async fn closed(&self) -> RpcError {
         let mut ended = self.ended.clone();
         let ended = ended.wait_for(Option::is_some).await;
         let why = ended.ok().and_then(|why| why.clone());
-        why.unwrap_or_else(|| RpcError::away(format!("{}: the connection ended", self.other)))
+        why.unwrap_or_else(|| RpcError::away(format!("{}: connection closed", self.other)))
     }
 
-    /// Asks, and takes the answer whole.
+    /// Sends a JSON request and decodes the buffered JSON response.
     pub(in crate::cluster) async fn ask<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         path: &str,
@@ -155,14 +157,14 @@ impl Line {
         patience: Duration,
     ) -> Result<A, RpcError> {
         let wrong = |what: &str, error: &serde_json::Error| {
-            RpcError::new(Kind::Internal, format!("{}: `{path}`: {what}: {error}", self.other))
+            RpcError::new(Kind::Internal, format!("{}: `{path}`: invalid {what}: {error}", self.other))
         };
         let text = serde_json::to_vec(question).map_err(|error| wrong("question", &error))?;
         let bytes = self.send(path, whole(text), patience).await?;
         serde_json::from_slice(&bytes).map_err(|error| wrong("answer", &error))
     }
 
-    /// Sends bytes, and takes the answer whole.
+    /// Sends a raw body and buffers the response.
     pub(in crate::cluster) async fn send(
         &self,
         path: &str,
@@ -180,7 +182,7 @@ impl Line {
             let refusal: Result<Refusal, _> = serde_json::from_slice(&bytes);
             Err(self.named(&match refusal {
                 Ok(refusal) => refusal.into(),
-                Err(_) => RpcError::away(format!("`{path}`: refused without a reason")),
+                Err(_) => RpcError::away(format!("`{path}`: rejected without a reason")),
             }))
         };
         within(&format!("{}: `{path}`", self.other), patience, answered).await?
@@ -194,7 +196,7 @@ impl Line {
         self.pass(request).await.map_err(|lost| lost.error)
     }
 
-    /// Sends a request as it is, and gives the answer as it comes.
+    /// Sends a request unchanged and returns the streaming response.
     pub(in crate::cluster) async fn pass(
         &self,
         request: Request<Body>,
@@ -207,25 +209,26 @@ impl Line {
         match sent.await {
             Ok(response) => Ok(response),
             Err(error) => {
-                // hyper: so it calls what never left.
+                // hyper reports a request that was never sent as cancelled.
                 let was_sent = !error.is_canceled();
                 Err(Lost { error: self.failed(&error).await, was_sent })
             }
         }
     }
 
-    /// Whether it is that very connection.
+    /// Returns whether both handles refer to the same connection.
     pub(in crate::cluster) fn is(&self, other: &Self) -> bool {
         self.ended.same_channel(&other.ended)
     }
 
-    /// Why a call failed: what ended the connection says more than the call itself.
+    /// Returns the error of a failed call. Prefers the connection's close reason, which is more
+    /// specific.
     async fn failed(&self, error: &hyper::Error) -> RpcError {
         let why = tokio::time::timeout(NOTICED, self.closed()).await;
         why.unwrap_or_else(|_| broken(&self.other, error))
     }
 
-    /// The error, with who it is from.
+    /// Prefixes the error with the name of the remote end.
     fn named(&self, error: &RpcError) -> RpcError {
         RpcError::new(error.kind, format!("{}: {}", self.other, error.reason))
     }
@@ -235,35 +238,35 @@ fn broken(other: &str, error: &hyper::Error) -> RpcError {
     RpcError::away(format!("{other}: {}", error::chain(error)))
 }
 
-/// A body, all of it, but no more than `longest` bytes.
+/// Buffers a body of at most `max_bytes`.
 pub(in crate::cluster) async fn collect(body: Incoming, longest: usize) -> Result<Bytes, RpcError> {
     let limited = http_body_util::Limited::new(body, longest);
     let collected = limited.collect().await;
     collected.map(http_body_util::Collected::to_bytes).map_err(|error| {
         if error.is::<http_body_util::LengthLimitError>() {
-            let reason = format!("a message of more than {longest} bytes");
+            let reason = format!("message exceeds the limit of {longest} bytes");
             return RpcError::new(Kind::Invalid, reason);
         }
         RpcError::away(error::chain(&*error))
     })
 }
 
-/// A connection to `host:port`.
+/// Opens a TCP connection to `host:port`.
 pub(in crate::cluster) async fn connect(address: &str) -> Result<TcpStream, RpcError> {
     let other = format!("server at {address}");
     let stream = within(&other, DIAL, first_of_several(address)).await?;
-    let stream = stream.map_err(|error| RpcError::away(format!("{other}: connect: {error}")))?;
-    // Small calls must not wait for an acknowledgement; failing to set it only costs time.
+    let stream = stream.map_err(|error| RpcError::away(format!("{other}: failed to connect: {error}")))?;
+    // Disable Nagle's algorithm for small calls. A failure only adds latency.
     stream.set_nodelay(true).unwrap_or_default();
-    // The same goes for this.
+    // A failure here also only adds latency.
     let unheard = u32::try_from(UNHEARD.as_millis()).unwrap_or_default();
     setsockopt(&stream, sockopt::TcpUserTimeout, &unheard).unwrap_or_default();
     Ok(stream)
 }
 
-/// What comes first of several attempts, each made a while after the one before it.
+/// Starts staggered connection attempts and returns the result of the first to finish.
 async fn first_of_several(address: &str) -> std::io::Result<TcpStream> {
-    // Once: a resolver that does not answer keeps a thread for each question.
+    // Resolve only once: each lookup on an unresponsive resolver blocks a thread.
     let found: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
     let mut attempts = FuturesUnordered::new();
     loop {
@@ -274,7 +277,7 @@ async fn first_of_several(address: &str) -> std::io::Result<TcpStream> {
     }
 }
 
-/// Gives up on `what` after `patience`.
+/// Fails with an error that names the operation if `future` does not complete within `timeout`.
 pub(in crate::cluster) async fn within<T>(
     what: &str,
     patience: Duration,
@@ -282,5 +285,5 @@ pub(in crate::cluster) async fn within<T>(
 ) -> Result<T, RpcError> {
     tokio::time::timeout(patience, future)
         .await
-        .map_err(|_| RpcError::away(format!("{what}: no answer within {patience:?}")))
+        .map_err(|_| RpcError::away(format!("{what}: timed out after {patience:?}")))
 }

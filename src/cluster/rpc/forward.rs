@@ -1,7 +1,7 @@
-//! ◇ Other agents, as the HTTP API asks them: a request goes over the line as it is, and so does its answer.
+//! Forwards HTTP API requests to a server or a node, and streams the responses back unchanged.
 //!
-//! Whom it is for stands in its authority: `https://leader/v1/jobs`. A WebSocket becomes the CONNECT of RFC 8441, since
-//! HTTP/2 has no upgrades.
+//! The URI's authority names the hop, as in `https://leader/v1/jobs`. A WebSocket becomes an
+//! extended CONNECT (RFC 8441), because HTTP/2 has no upgrades.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +29,14 @@ use crate::cluster::membership::bootstrap::Founding;
 use crate::cluster::membership::resize;
 use crate::cluster::pki::tls::Role;
 
-/// How long a leader that was replaced may still take to say what became of a change.
+/// Time a deposed leader has to report the outcome of a write.
 const LAST_WORD: Duration = Duration::from_millis(500);
-/// How long servers are dialled for a request when none was reached for long: they may be back this moment.
+/// Dial timeout for a request during an outage, in case a server has just recovered.
 const GLANCE: Duration = Duration::from_millis(400);
-/// No refusal is longer.
+/// Size limit of a rejection message.
 const LONGEST_REFUSAL: usize = 64 * 1024;
 
-/// Headers of one connection, which mean nothing on the next (RFC 9110, section 7.6.1).
+/// Hop-by-hop headers, which must not be forwarded (RFC 9110, section 7.6.1).
 const OF_THE_CONNECTION: [HeaderName; 6] = [
     header::HOST,
     header::CONNECTION,
@@ -46,16 +46,16 @@ const OF_THE_CONNECTION: [HeaderName; 6] = [
     header::EXPECT,
 ];
 
-/// Other agents.
+/// Implements request forwarding and cluster operations for the HTTP API.
 #[derive(Debug)]
 pub(crate) struct Others {
-    /// To the servers.
+    /// Route to the servers.
     pub way: Way,
-    /// The nodes that wait for questions of this server.
+    /// Reverse connections to this server.
     pub nodes: Nodes,
-    /// Of a server.
+    /// `None` on a client-only agent.
     pub founding: Option<Founding>,
-    /// Where the servers are, for a node that is none.
+    /// Known server addresses, used on a client-only agent.
     pub servers: ServerAddresses,
     pub tasks: Tasks,
 }
@@ -110,14 +110,14 @@ impl stead_http::Others for Others {
 
     fn turn_to(&self, addresses: Vec<String>) -> Result<(), NodeApiError> {
         if self.founding.is_some() {
-            let text = "this agent is a server, and finds the others by itself".to_owned();
+            let text = "this agent is a server and discovers its peers automatically".to_owned();
             return Err(NodeApiError { kind: Kind::Invalid, text });
         }
         self.servers.learn(addresses.clone());
         if self.servers.all().iter().any(|known| addresses.contains(known)) {
             return Ok(());
         }
-        let text = "none of them is an address at which another machine is reached".to_owned();
+        let text = "none of the addresses can refer to another host".to_owned();
         Err(NodeApiError { kind: Kind::Invalid, text })
     }
 }
@@ -130,7 +130,8 @@ impl Others {
         let (line, moved, replaced) = loop {
             let (mut moved, replaced) = (self.way.moved(), self.way.replaced());
             let line = self.line().await?;
-            // Or it may be the way to who leads since, who is not to be left.
+            // If the leader changed while connecting, reconnect. The connection may already be to
+            // the new leader, and must not be discarded by the stale signal.
             if (&mut moved).now_or_never().is_none() {
                 break (line, moved, replaced);
             }
@@ -141,15 +142,16 @@ impl Others {
         };
         let is_read = changes_nothing(&request);
         let left = || {
-            let error = RpcError::away("another server leads by now");
+            let error = RpcError::away("leadership changed");
             Lost { error, was_sent: true }
         };
         let answered = tokio::select! {
             biased;
             answered = self.pass(&line, station, request) => answered,
-            // It may never answer. Dropping the question is safe: it changes nothing.
+            // The old leader may never respond, and a read is safe to cancel.
             () = moved, if is_read => Err(left()),
-            // Who led may be about to say what became of a change. Dropping that leaves it unknown, and so it is told.
+            // The old leader may still report the outcome of the write. After the grace period, the
+            // outcome is reported as unknown.
             () = async { replaced.await; tokio::time::sleep(LAST_WORD).await }, if !is_read => Err(left()),
         };
         let mut is_lost = false;
@@ -169,7 +171,8 @@ impl Others {
         self.way.leave(&line).await;
         if was_sent && !is_read {
             let text = format!(
-                "{error}: the answer did not come; look whether it was done before trying again"
+                "{error}: the answer did not come; hint: check whether the request took \
+                 effect before retrying"
             );
             return Err(Unanswered { text, was_sent, is_lost });
         }
@@ -230,7 +233,7 @@ fn without_connection(headers: &mut HeaderMap) {
     }
 }
 
-/// The names of stations in a request's authority.
+/// Name of each hop in a request's authority.
 const STATIONS: [(Station, &str); 3] =
     [(Station::Server, "server"), (Station::Leader, "leader"), (Station::Node, "node")];
 
@@ -239,39 +242,40 @@ fn meant_for(station: Station, uri: &Uri) -> Uri {
     let mut parts = uri.clone().into_parts();
     parts.scheme = Some(Scheme::HTTPS);
     parts.authority = Some(Authority::from_static(name));
-    // It had a path, or it would not have been answered at all.
+    // Cannot fail: a routed request always has a path.
     Uri::from_parts(parts).unwrap_or_default()
 }
 
-/// As what an agent is asked.
+/// Returns the hop named in the request's authority.
 pub(in crate::cluster) fn station(uri: &Uri) -> Station {
     let named = STATIONS.iter().find(|(_, name)| uri.host() == Some(*name));
     named.map_or(Station::Server, |(station, _)| *station)
 }
 
-/// Nomad: clients look for these words first.
+/// Nomad's clients match on this prefix.
 fn no_leader(error: &RpcError) -> String {
     let reason = error.reason.as_str();
     if reason.starts_with(NO_LEADER) { reason.to_owned() } else { format!("{NO_LEADER}: {reason}") }
 }
 
-/// Nomad: clients look for "No path to node".
+/// Nomad's clients match on "No path to node".
 fn no_path(node: &Node) -> String {
     let short = node.id.short();
     let hint = match node.status {
         NodeStatus::Ready | NodeStatus::Initializing => {
-            "its agent has just ended, or reaches other servers only: then name this one in its `client.servers` too"
+            "its agent has just stopped, or connects only to other servers; hint: add this \
+             server to its `client.servers`"
         }
-        NodeStatus::Down | NodeStatus::Disconnected => "it is not heard of; is its agent running?",
+        NodeStatus::Down | NodeStatus::Disconnected => "it has missed its heartbeats; hint: check that its agent is running",
     };
     format!("No path to node {short} ({}) from this server: {hint}", node.name)
 }
 
-/// Does what only a server can.
+/// Runs an operation that requires a server.
 fn as_server<T>(
     founding: Option<&Founding>,
     work: impl FnOnce(&Founding) -> Result<T, RpcError>,
 ) -> Result<T, NodeApiError> {
-    let founding = founding.ok_or_else(|| RpcError::new(Kind::Invalid, "this agent is no server"));
+    let founding = founding.ok_or_else(|| RpcError::new(Kind::Invalid, "this agent is not a server"));
     founding.and_then(work).map_err(|error| NodeApiError { kind: error.kind, text: error.reason })
 }

@@ -1,4 +1,4 @@
-//! ◇ The nodes this server can ask: each dialled it and waits for questions.
+//! Registry of the reverse connections that nodes have opened to this server.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use stead_model::Node;
 use super::connection::Line;
 use super::node_endpoint::{Proof, Who};
 
-/// By what it proves, the newest line of each.
+/// The newest connection for each set of credentials.
 type Lines = HashMap<Proof, Entry>;
 
 #[derive(Debug)]
@@ -18,11 +18,11 @@ struct Entry {
     line: Line,
 }
 
-/// The nodes that are connected. Clones are the same table.
+/// Reverse connections by node. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Nodes {
-    /// The newest line of each, by what it proves: who dials before it is registered may be anybody, and is
-    /// found only when it knows the secret that was registered. Locked for moments only.
+    /// Keyed by ID and secret. A node that connects before it registers is unauthenticated, and is
+    /// found only if its secret matches the registration. Never held across an await.
     lines: Arc<Mutex<Lines>>,
 }
 
@@ -31,7 +31,7 @@ impl Nodes {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a node in; the number names this very line.
+    /// Registers a connection and returns its generation.
     pub(in crate::cluster) fn add(&self, who: Who, line: Line) -> u64 {
         let Who { proof, process } = who;
         let mut lines = self.lock();
@@ -40,7 +40,7 @@ impl Nodes {
         number
     }
 
-    /// The line of another process that proves the same, if it seems to be open.
+    /// Returns the open connection of another process with the same credentials.
     pub(in crate::cluster) fn twin(&self, who: &Who) -> Option<Line> {
         let lines = self.lock();
         let entry = lines.get(&who.proof).filter(|entry| !entry.line.is_closed())?;
@@ -49,7 +49,7 @@ impl Nodes {
         (is_other && are_known).then(|| entry.line.clone())
     }
 
-    /// Forgets a line, unless a newer one took its place.
+    /// Removes a connection, unless a newer one has replaced it.
     pub(in crate::cluster) fn remove(&self, proof: &Proof, number: u64) {
         let mut lines = self.lock();
         if lines.get(proof).is_some_and(|newest| newest.number == number) {
@@ -57,7 +57,7 @@ impl Nodes {
         }
     }
 
-    /// The line to a node, as it is registered.
+    /// Returns the open connection that has the node's registered credentials.
     pub(in crate::cluster) fn line(&self, node: &Node) -> Option<Line> {
         let proof = Proof { node: node.id.clone(), secret: node.secret_id.clone() };
         let line = self.lock().get(&proof).map(|entry| entry.line.clone());

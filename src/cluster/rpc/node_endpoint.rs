@@ -1,4 +1,5 @@
-//! ◇ What nodes ask of the servers. A follower passes it on to the leader.
+//! RPCs that nodes send to the servers: register, heartbeat, get and update allocations, and watch.
+//! Followers forward them to the leader.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,51 +11,51 @@ use stead_sys::error::{self, Kind};
 use crate::cluster::RpcError;
 use crate::cluster::rpc::watch_endpoint::learn;
 
-/// No node tells more of itself: a real one needs some ten kilobytes.
+/// Size limit of a registration. A typical node needs a few tens of kilobytes.
 const LONGEST_NODE: usize = 256 * 1024;
 
-/// A node that is registered or changed.
+/// Registers or updates a node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct Register {
     pub node: Node,
 }
 
-/// A node and the secret that proves it.
+/// A node's ID and secret.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Proof {
     pub node: NodeId,
     pub secret: String,
 }
 
-/// Who dialled to be asked.
+/// Identifies the node that opened a reverse connection.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::cluster) struct Who {
     #[serde(flatten)]
     pub proof: Proof,
-    /// Names the agent's process; nodes of an earlier version do not say it.
+    /// Random per-process ID. Empty on older nodes.
     #[serde(default)]
     pub process: String,
 }
 
-/// How long the servers believe that the node is alive.
+/// Response to a registration or heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct Leased {
     pub ttl_ms: u64,
-    /// Servers of an earlier version do not say it.
+    /// Absent on older servers.
     #[serde(default)]
     pub has_neighbours: bool,
-    /// Since when the leader leads; all 0 when that is not known.
+    /// The leader's term and first index. All zero if unknown.
     #[serde(default)]
     pub reign: Reign,
-    /// Where the servers of the cluster are.
+    /// RPC addresses of the cluster's servers.
     #[serde(default)]
     pub servers: Vec<String>,
-    /// Whether they want to know who asks.
+    /// Whether the servers enforce ACLs.
     #[serde(default)]
     pub has_acl: bool,
 }
 
-/// What is desired of the node?
+/// Blocking query for the node's allocations.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct AskDesired {
     pub proof: Proof,
@@ -62,7 +63,7 @@ pub(in crate::cluster) struct AskDesired {
     pub seen: SeenAllocs,
 }
 
-/// Everything that is.
+/// All allocations assigned to the node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct IsDesired {
     pub index: Index,
@@ -74,7 +75,7 @@ pub(in crate::cluster) struct IsDesired {
     pub term: u64,
 }
 
-/// What is known of something that a task reads?
+/// Blocking query for a service, variable or identity that a task reads.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct AskLearn {
     pub proof: Proof,
@@ -82,7 +83,7 @@ pub(in crate::cluster) struct AskLearn {
     pub after: Index,
 }
 
-/// How allocations are.
+/// Allocation status updates.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::cluster) struct Update {
     pub proof: Proof,
@@ -102,7 +103,7 @@ fn text<T: Serialize>(value: &T) -> Result<Bytes, RpcError> {
     text.map(Bytes::from).map_err(|error| RpcError::new(Kind::Internal, error.to_string()))
 }
 
-/// Answers what follows `/node/`.
+/// Handles the RPC at `/node/{method}`.
 pub(in crate::cluster) async fn answer(
     server: &Server,
     what: &str,
@@ -112,12 +113,12 @@ pub(in crate::cluster) async fn answer(
         "register" => {
             if body.len() > LONGEST_NODE {
                 let reason =
-                    format!("a node may tell {LONGEST_NODE} bytes of itself, not {}", body.len());
+                    format!("node registration exceeds the limit of {LONGEST_NODE} bytes: got {}", body.len());
                 return Err(RpcError::new(Kind::Invalid, reason));
             }
             let Register { node } = parsed(body)?;
             if uuid::Uuid::try_parse(node.id.as_str()).is_err() {
-                return Err(RpcError::new(Kind::Invalid, "a node's id must be a UUID"));
+                return Err(RpcError::new(Kind::Invalid, "invalid node ID: expected a UUID"));
             }
             check(server, &Proof { node: node.id.clone(), secret: node.secret_id.clone() })?;
             let lease = server.register_node(node).await.map_err(|error| refused(&error))?;
@@ -151,13 +152,13 @@ pub(in crate::cluster) async fn answer(
                 state.alloc(&told.id).is_none_or(|alloc| alloc.node_id == proof.node)
             };
             if !allocs.iter().all(is_own) {
-                let reason = format!("node {}: tells of allocations of other nodes", proof.node);
+                let reason = format!("node {}: cannot update allocations of other nodes", proof.node);
                 return Err(RpcError::new(Kind::Denied, reason));
             }
             server.update_allocs(allocs).await.map_err(|error| refused(&error))?;
             text(&())
         }
-        _ => Err(RpcError::new(Kind::NotFound, format!("no call `{what}`"))),
+        _ => Err(RpcError::new(Kind::NotFound, format!("unknown RPC `{what}`"))),
     }
 }
 
@@ -169,7 +170,8 @@ fn leased(lease: &NodeLease, server: &Server) -> Leased {
     Leased { ttl_ms, has_neighbours, reign: lease.reign, servers, has_acl }
 }
 
-/// A node is who it says if it knows the secret it came with first. Of one that is not known, nobody can tell.
+/// Checks the node's secret against the one it first registered with. An unregistered node passes
+/// with any non-empty secret.
 pub(in crate::cluster) fn check(server: &Server, proof: &Proof) -> Result<(), RpcError> {
     match known(server, proof) {
         Err(error) if error.kind == Kind::NotFound && !proof.secret.is_empty() => Ok(()),
@@ -177,7 +179,7 @@ pub(in crate::cluster) fn check(server: &Server, proof: &Proof) -> Result<(), Rp
     }
 }
 
-/// As [`check`], of a node that must be known. One that is not registers again.
+/// Checks the secret of a registered node. `NotFound` makes the node register again.
 fn known(server: &Server, Proof { node, secret }: &Proof) -> Result<(), RpcError> {
     let state = server.state();
     let Some(known) = state.node(node) else {
@@ -185,7 +187,8 @@ fn known(server: &Server, Proof { node, secret }: &Proof) -> Result<(), RpcError
     };
     if secret.is_empty() || known.secret_id != *secret {
         let reason = format!(
-            "node {node}: its secret is not the one it registered with; if its data was restored or copied, let it start with an empty `client.state_dir`"
+            "node {node}: secret does not match its registration; hint: if its data was \
+             restored or copied, start it with an empty `client.state_dir`"
         );
         return Err(RpcError::new(Kind::Denied, reason));
     }

@@ -1,4 +1,4 @@
-//! ◇ Other servers, as raft calls them.
+//! Pool of connections to other servers. Implements the Raft transport.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,37 +16,37 @@ use super::connection::{Line, within};
 use crate::cluster::pki::tls::Tls;
 use crate::cluster::{RpcError, whole};
 
-/// What came of dialling; nothing while it goes on.
+/// Result of a dial, or `None` while it is in progress.
 type Dialled = watch::Receiver<Option<Result<Line, RpcError>>>;
 
-/// Lines to other servers, by address. Clones share them.
+/// Connections to other servers, by address. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Peers {
     tls: Tls,
     tasks: Tasks,
-    /// Locked for moments only.
+    /// Never held across an await.
     lines: Arc<Mutex<HashMap<String, Dialled>>>,
-    /// Where servers said last that they are, by id. Locked for moments only.
+    /// Last self-reported address of each server, by ID. Never held across an await.
     seen: Arc<Mutex<HashMap<u64, String>>>,
-    /// Which addresses do not answer raft. Locked for moments only.
+    /// Stall state of each address. Never held across an await.
     silent: Arc<Mutex<HashMap<String, Silence>>>,
 }
 
-/// How long calls to a server have no answer until its connections count as cut.
+/// Time without a Raft response after which the connections to a server count as dead.
 const CUT: Duration = Duration::from_secs(1);
 
-/// Whether the connections to a server are cut. On one that was, the kernel repeats itself ever more seldom, and for as long again when
-/// the network is back: it is better dialled anew.
+/// Detects dead connections to a server. TCP backs off exponentially during a partition and stays
+/// slow after it heals, so dialing again is faster.
 #[derive(Debug, Clone, Copy, Default)]
 struct Silence {
-    /// When the first call began that has no answer; none when a later one had.
+    /// Start of the first unanswered call. Reset by any response.
     since: Option<Instant>,
-    /// Connections made until then are not used any more.
+    /// Connections established up to this time are discarded.
     cut: Option<Instant>,
 }
 
 impl Silence {
-    /// A call that `begun` on a connection of `made` has no answer `now`.
+    /// Records an unanswered call, given when it started and when its connection was established.
     fn unheard(&mut self, (begun, made): (Instant, Instant), now: Instant) {
         let since = (*self.since.get_or_insert(begun)).max(made);
         if now.saturating_duration_since(since) >= CUT {
@@ -64,18 +64,19 @@ impl Peers {
         Self { tls, tasks, lines: Arc::default(), seen: Arc::default(), silent: Arc::default() }
     }
 
-    /// The same servers over lines of their own: what raft says must not wait behind what people read.
+    /// Returns a pool with separate connections, so that Raft traffic does not queue behind API
+    /// responses.
     pub(crate) fn apart(&self) -> Self {
         Self { lines: Arc::default(), ..self.clone() }
     }
 
-    /// A server said where it is.
+    /// Records a server's self-reported address.
     pub(in crate::cluster) fn note(&self, id: u64, address: &str) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.insert(id, address.to_owned());
     }
 
-    /// It is not there any more, or not yet: what the cluster agreed on may be newer.
+    /// Drops an unreachable self-reported address. The one in the Raft membership may be newer.
     fn forget(&self, id: u64, address: &str) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.get(&id).is_some_and(|known| known == address) {
@@ -87,15 +88,15 @@ impl Peers {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
     }
 
-    /// The way to the server at `address`.
+    /// Returns a connection to the server at `address`.
     pub(in crate::cluster) async fn line(&self, address: &str) -> Result<Line, RpcError> {
         let mut dialled = self.dialled(address);
         let done = dialled.wait_for(Option::is_some).await;
         let line = done.ok().and_then(|line| line.clone());
-        line.unwrap_or_else(|| Err(RpcError::away("this agent stops")))
+        line.unwrap_or_else(|| Err(RpcError::away("this agent is shutting down")))
     }
 
-    /// Notes whether a call of raft that began at `begun` was answered.
+    /// Records whether a Raft call received a response.
     fn note_answer(&self, address: &str, (begun, line): (Instant, &Line), is_heard: bool) {
         let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
         if is_heard {
@@ -113,8 +114,9 @@ impl Peers {
         silent.get(address).is_some_and(|silence| silence.is_cut(line.made()))
     }
 
-    /// The line that is there, or one that is being made. A call may be given up long before a far server is
-    /// reached, and must not take the attempt with it: then no call would ever get through.
+    /// Returns the existing connection or the dial in progress. The dial runs in its own task: a
+    /// call may time out long before a distant server connects, and cancelling the dial with it
+    /// would starve all calls.
     fn dialled(&self, address: &str) -> Dialled {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(dialled) = lines.get(address) {
@@ -134,7 +136,7 @@ impl Peers {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                // Dropped by the stop only.
+                // Cancelled only on shutdown.
                 line = Line::dial(&address, &peers.tls, &peers.tasks) => {
                     tell.send_replace(Some(line));
                 }
@@ -199,12 +201,12 @@ mod tests {
         }
         silence.unheard((at(1000), at(0)), at(1100));
         assert!(silence.is_cut(at(0)) && !silence.is_cut(at(1101)));
-        // The next one has as long, and what another call waits for says nothing of it.
+        // The next connection gets the full timeout, regardless of calls on the old one.
         silence.unheard((at(1200), at(1101)), at(1300));
         silence.unheard((at(50), at(0)), at(2000));
         assert!(!silence.is_cut(at(1101)));
         silence.since = None;
         silence.unheard((at(9000), at(1101)), at(9100));
-        assert!(!silence.is_cut(at(1101)), "it was idle, or was answered");
+        assert!(!silence.is_cut(at(1101)), "an idle or responsive connection is not stalled");
     }
 }

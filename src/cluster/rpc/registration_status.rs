@@ -1,5 +1,5 @@
-//! ◇ What servers say to a node that lets them ask it: that it is welcome, or that another machine which is alive has its
-//! identity. Then one is a copy of the other, and only the first may speak for the node.
+//! Records whether the servers accepted this node's reverse connection or found a running machine
+//! with the same node ID. Of two clones, only the first may act as the node.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use tokio::sync::watch;
 
 use crate::cluster::RpcError;
 
-/// How long a node waits for the first word before it speaks: the server may be away, or older.
+/// Maximum wait for the first decision. The server may be unreachable or too old to send one.
 const FIRST: Duration = Duration::from_secs(1);
 
-/// The last word of any server. Clones are the same.
+/// The latest decision of any server. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Welcome(watch::Sender<Option<Result<(), String>>>);
 
@@ -20,12 +20,12 @@ impl Welcome {
         Self(watch::Sender::new(None))
     }
 
-    /// A server takes this node, or says why another has its identity. Returns whether that is new.
+    /// Records an acceptance, or a rejection with its reason. Returns whether the status changed.
     pub(in crate::cluster) fn hear(&self, word: Result<(), String>) -> bool {
         self.0.send_if_modified(|last| last.replace(word.clone()) != Some(word))
     }
 
-    /// Whether this node may speak for itself.
+    /// Fails if the latest decision is a rejection.
     pub(in crate::cluster) async fn check(&self) -> Result<(), RpcError> {
         let mut words = self.0.subscribe();
         let first = words.wait_for(Option::is_some);

@@ -1,22 +1,24 @@
-//! ◆ Which refused connections are worth a warning: who is refused dials again several times a second, for as long as it runs.
+//! Rate limit for warnings about rejected connections. A rejected agent redials several times a
+//! second for as long as it runs. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// How long the same is not said again.
+/// Time during which an identical warning is suppressed.
 const QUIET: Duration = Duration::from_mins(1);
-/// How many different ones are told within that time; strangers can make up any number.
+/// Distinct warnings per interval. Untrusted peers can produce any number of them.
 const MOST: usize = 64;
 
-/// Those that were told lately.
+/// Recently logged rejections.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Refusals {
     told: BTreeMap<(IpAddr, String), Duration>,
 }
 
 impl Refusals {
-    /// Whether to tell that `peer` was refused for `reason`. `now` is of any clock that is never set.
+    /// Returns whether to log that `peer` was rejected for `reason`. `now` comes from a monotonic
+    /// clock.
     pub(in crate::cluster) fn is_news(
         &mut self,
         peer: IpAddr,

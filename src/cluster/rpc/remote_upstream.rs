@@ -1,4 +1,4 @@
-//! ◇ The servers, as a node sees them that does not run in the one that leads.
+//! `Upstream` over RPC, for a client that does not run in the leader's process.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,20 +18,20 @@ use super::registration_status::Welcome;
 use super::server_picker::Way;
 use crate::cluster::RpcError;
 
-/// How long a server may take to answer.
+/// Timeout of an ordinary RPC.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// A question for what is desired waits for a change.
+/// Timeout of a blocking query. It exceeds the server's maximum wait.
 const LONG_PATIENCE: Duration = Duration::from_secs(330);
 
-/// Servers that are reached over the network.
+/// Connection from a client to remote servers.
 #[derive(Debug)]
 pub(crate) struct Servers {
     way: Way,
-    /// Proves who the node is; known with its registration. Locked for moments only.
+    /// The node's secret, set at registration. Never held across an await.
     secret: Mutex<String>,
-    /// What it was told last. Locked for moments only.
+    /// Cursor of the last response. Never held across an await.
     seen: Mutex<SeenAllocs>,
-    /// Says whether this node may speak for itself.
+    /// Blocks calls while the servers report a duplicate node ID.
     welcome: Option<Welcome>,
 }
 
@@ -40,12 +40,12 @@ impl Servers {
         Self { way, secret: Mutex::default(), seen: Mutex::default(), welcome: None }
     }
 
-    /// Asks them nothing while they say that another machine is this node.
+    /// Makes calls fail while the servers report that another machine has this node's ID.
     pub(crate) fn heeding(self, welcome: Welcome) -> Self {
         Self { welcome: Some(welcome), ..self }
     }
 
-    /// Remembers what proves who the node is.
+    /// Stores the node's secret for later calls.
     pub(crate) fn know(&self, node: &Node) {
         self.secret.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&node.secret_id);
     }
@@ -62,13 +62,13 @@ impl Servers {
         let line = self.way.line().await?;
         let answer = line.ask(path, question, patience).await;
         if answer.as_ref().is_err_and(|error: &RpcError| error.kind == Kind::Unavailable) {
-            // Another server may know better.
+            // Fail over to another server.
             self.way.leave(&line).await;
         }
         Ok(answer?)
     }
 
-    /// Registers or says that the node is alive.
+    /// Sends a registration or a heartbeat.
     async fn lease<Q: Serialize + Sync>(
         &self,
         path: &str,

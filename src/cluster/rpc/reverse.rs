@@ -1,4 +1,4 @@
-//! ◇ The node's own side of being asked: it dials every server, and answers.
+//! Client end of the reverse connection. The node dials each server and then serves its requests.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,22 +24,22 @@ use super::server::refusal;
 use crate::cluster::pki::tls::Tls;
 use crate::cluster::{Body, Refusal, RpcError, message, whole};
 
-/// The wait before a server that is away is dialled again: this at first …
+/// Delay before the first reconnect. It doubles after each failure.
 const AGAIN: Duration = Duration::from_millis(100);
-/// … twice as long each time, but no longer than this.
+/// Upper bound of the reconnect delay.
 const AGAIN_AT_MOST: Duration = Duration::from_secs(10);
-/// Questions of one server that are answered at once: each follower of a log is one.
+/// Concurrent requests per server. Each followed log uses one.
 const AT_ONCE: u32 = 256;
-/// Nothing a server says of taking the node in may be longer.
+/// Size limit of a server's rejection message.
 const LONGEST: usize = 64 * 1024;
 
-/// The node, as servers ask it. Clones are the same one.
+/// Dials servers and serves their requests. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Asked {
     tls: Tls,
     who: Who,
     routes: Router,
-    /// Where what servers say of this node is noted.
+    /// Records whether the servers accept this node.
     noted: Welcome,
     tasks: Tasks,
 }
@@ -50,25 +50,26 @@ impl Asked {
         Self { tls, who, routes, noted: Welcome::new(), tasks }
     }
 
-    /// The same, with another place to note what servers say.
+    /// Records the servers' decisions in `registration`.
     pub(crate) fn noting(self, noted: Welcome) -> Self {
         Self { noted, ..self }
     }
 
-    /// Lets a server ask this node, until the guard is dropped: dials it, again when it goes away, less often the longer it is away.
+    /// Maintains a reverse connection to `address` until the guard is dropped. Reconnects with
+    /// exponential backoff.
     pub(crate) fn by(&self, address: String) -> DropGuard {
         let (asked, stop) = (self.clone(), self.tasks.stop_token().child_token());
         let ends = stop.clone();
-        self.tasks.spawn("asked by a server", async move {
+        self.tasks.spawn("reverse connection", async move {
             let mut failures = 0;
             loop {
                 let welcome = Arc::new(AtomicBool::new(false));
                 tokio::select! {
                     biased;
                     () = ends.cancelled() => return,
-                    // Dropped by the stop, or when no server is at the address any more.
+                    // Cancelled on shutdown, or when the address leaves the server list.
                     ended = asked.once(&address, &welcome) => {
-                        tracing::debug!(%address, ?ended, "server went away");
+                        tracing::debug!(%address, ?ended, "reverse connection closed");
                     }
                 }
                 failures = if welcome.load(Ordering::Relaxed) { 0 } else { failures + 1 };
@@ -82,7 +83,7 @@ impl Asked {
         stop.drop_guard()
     }
 
-    /// Dials one server and answers it until it goes away.
+    /// Dials one server and serves it until the connection closes.
     async fn once(&self, address: &str, welcome: &Arc<AtomicBool>) -> Result<(), RpcError> {
         let other = format!("server at {address}");
         let stream = connect(address).await?;
@@ -108,9 +109,10 @@ impl Asked {
 
     fn note_refusal(&self, RpcError { kind, reason }: RpcError, other: &str) {
         if kind != Kind::Conflict {
-            tracing::warn!(%reason, "{other} does not take this node's files, logs and commands");
+            tracing::warn!(%reason, "{other} rejected the reverse connection; this node's files, logs and exec are \
+             unavailable through it");
         } else if self.noted.hear(Err(reason.clone())) {
-            tracing::error!("{other} does not take this node: {reason}");
+            tracing::error!("{other} rejected this node: {reason}");
         }
     }
 
@@ -140,14 +142,15 @@ impl Asked {
                 message(stead_http::answer(&self.routes, request, Station::Node).await)
             }
             path => {
-                let reason = format!("no call `{path}`; is this agent older than the server?");
+                let reason = format!("unknown RPC `{path}`; this agent may be older than the server");
                 refusal(&RpcError::new(Kind::NotFound, reason))
             }
         }
     }
 }
 
-/// How long to wait after so many failures; `chance` keeps nodes from coming all at once.
+/// Returns the delay after `failures` consecutive failures. `jitter` keeps nodes from reconnecting
+/// all at once.
 fn pause(failures: u32, chance: u64) -> Duration {
     let longest = AGAIN.saturating_mul(1 << failures.min(10)).min(AGAIN_AT_MOST);
     let half = longest / 2;

@@ -1,4 +1,4 @@
-//! ◇ A server's port: nodes and servers come in.
+//! A server's RPC listener: accepts connections from nodes and servers and dispatches their calls.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,46 +35,49 @@ use crate::cluster::pki::renew::{self, RENEW};
 use crate::cluster::pki::tls::{Role, Tls};
 use crate::cluster::{Body, REVERSE, Refusal, RpcError, message, whole};
 
-/// How long somebody who dials has to say who it is.
+/// Time a peer has to complete the handshake and identify itself.
 const INTRODUCTION: Duration = Duration::from_secs(5);
-/// How many may be about to say it; more wait in the listener's queue.
+/// Concurrent handshakes. Further connections wait in the listen backlog.
 const INTRODUCTIONS: usize = 512;
-/// How long a call may take to arrive whole.
+/// Time to receive a complete request body.
 const ARRIVAL: Duration = Duration::from_mins(1);
-/// Where the API begins.
+/// Path prefix of forwarded HTTP API requests.
 const API: &str = "/v1/";
-/// How long a call that is passed on to the leader may take; questions for what is desired wait for minutes.
+/// Timeout of a call forwarded to the leader. It exceeds the five minutes that a blocking query may
+/// take.
 const PASSED_ON: Duration = Duration::from_secs(330);
-/// Calls of one connection that are answered at once: a node makes a few, those who ask its API perhaps many …
+/// Concurrent requests per node connection. A node makes few calls itself, but may forward many API
+/// requests.
 const AT_ONCE_OF_NODE: u32 = 1024;
-/// … and a server passes on those of all nodes that chose it, one of each waiting for minutes.
+/// Concurrent requests per server connection. A follower forwards one blocking query for each of
+/// its nodes.
 const AT_ONCE_OF_SERVER: u32 = 100_000;
-/// Nothing a node says of who it is may be longer.
+/// Size limit of a node's `ReverseHello`.
 const LONGEST_PROOF: usize = 64 * 1024;
-/// No call of a node may be longer …
+/// Size limit of a request from a node.
 const LONGEST_OF_NODE: usize = 16 * 1024 * 1024;
-/// … and none of a server: entries of the log, many at a time.
+/// Size limit of a request from a server, which may contain many log entries.
 const LONGEST_OF_SERVER: usize = 256 * 1024 * 1024;
 
-/// A server's port. Clones are the same one.
+/// A server's RPC endpoint. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct Port {
     pub server: Server,
     pub tls: Tls,
-    /// Those that dial it and wait for questions.
+    /// Reverse connections from nodes.
     pub nodes: Nodes,
-    /// The way to the leader when this server is not.
+    /// Route to the leader while this server is a follower.
     pub leader: Leader,
     pub founding: Founding,
-    /// What answers requests of the API.
+    /// Handles forwarded API requests.
     pub routes: Router,
     pub tasks: Tasks,
 }
 
-/// Makes tokens with which others join.
+/// API route that creates join tokens.
 const JOIN_TOKEN: &str = "/v1/operator/join-token";
 
-/// Takes whoever has a certificate of the cluster until told to stop.
+/// Accepts connections until `stop` is cancelled.
 pub(crate) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
     let introductions = Arc::new(Semaphore::new(INTRODUCTIONS));
     let refusals = Arc::new(Mutex::new(Refusals::default()));
@@ -86,11 +89,11 @@ pub(crate) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
         let (place, accepted) = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Nothing is lost when this is dropped: the connection stays in the listener's queue.
+            // Cancel-safe: a pending connection stays in the listen backlog.
             accepted = accepted => accepted,
         };
         let Ok((stream, peer)) = accepted else {
-            // Out of file descriptors, most likely: give others a moment to close some.
+            // Most likely out of file descriptors. Give other tasks time to close some.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
@@ -106,7 +109,7 @@ pub(crate) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
             let ended = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                // Dropped by the stop only.
+                // Cancelled only on shutdown.
                 ended = taken => ended,
             };
             let is_news = |error: &RpcError| {
@@ -114,27 +117,28 @@ pub(crate) async fn serve(port: Port, listener: TcpListener, stop: Stop) {
                 refusals.is_news(peer.ip(), &error.reason, clock::uptime())
             };
             match ended {
-                // Somebody tried to come in who may not: its owner looks for why, most likely.
+                // Warn, because the operator is probably looking for the reason.
                 Err(error) if error.kind == Kind::Denied && is_news(&error) => {
-                    tracing::warn!(%peer, %error, "rpc connection refused");
+                    tracing::warn!(%peer, %error, "rpc connection rejected");
                 }
-                Ok(()) | Err(_) => tracing::debug!(%peer, ?ended, "rpc connection ended"),
+                Ok(()) | Err(_) => tracing::debug!(%peer, ?ended, "rpc connection closed"),
             }
         });
     }
 }
 
 impl Port {
-    /// Who dialled, and what it may do. A certificate of our authority without a role gets an answer that says so.
+    /// Performs the TLS handshake and determines the peer's role. A certificate from the cluster's
+    /// CA without a role still connects, so that the peer receives the error.
     async fn introduce(
         &self,
         stream: TcpStream,
     ) -> Result<(TlsStream<TcpStream>, Result<Role, RpcError>), RpcError> {
-        // Small calls must not wait for an acknowledgement; failing to set it only costs time.
+        // Disable Nagle's algorithm for small calls. A failure only adds latency.
         stream.set_nodelay(true).unwrap_or_default();
         let accepted = self.tls.acceptor().accept(stream);
         let secured = within("TLS", INTRODUCTION, accepted).await?;
-        let secured = secured.map_err(|error| self.tls.failed("who dialled", &error))?;
+        let secured = secured.map_err(|error| self.tls.failed("connecting peer", &error))?;
         let certificates = secured.get_ref().1.peer_certificates();
         let role = self.tls.role(certificates.and_then(<[_]>::first));
         Ok((secured, role))
@@ -152,14 +156,14 @@ impl Port {
         let is_nobody = stream.get_ref().1.peer_certificates().is_none();
         let answering = self.answer_all(stream, role);
         if refused.is_err() {
-            // It hears why, or gets its first certificate, and goes.
+            // Serve the peer just long enough to deliver the error or its first certificate.
             let answered = tokio::time::timeout(ARRIVAL, answering).await.unwrap_or(Ok(()));
             return if is_nobody { answered } else { answered.and(refused) };
         }
         answering.await
     }
 
-    /// The one who dialled is a node that waits for questions.
+    /// Accepts a node's reverse connection and keeps it registered until it closes.
     async fn take_node(
         &self,
         stream: TlsStream<TcpStream>,
@@ -177,7 +181,7 @@ impl Port {
         let who: Who = match proven.await {
             Ok(who) => who,
             Err(error) => {
-                // It says so in its own log; whether it hears is its own affair.
+                // Best effort: lets the node log the reason.
                 line.ask("/refused", &Refusal::from(&error), INTRODUCTION).await.unwrap_or(());
                 return Err(error);
             }
@@ -186,16 +190,17 @@ impl Port {
         let line = line.called(format!("node {}", proof.node.short()));
         let number = self.nodes.add(who, line.clone());
         line.ask("/welcome", &(), INTRODUCTION).await.unwrap_or(());
-        tracing::debug!(node = %proof.node, "node can be asked");
+        tracing::debug!(node = %proof.node, "reverse connection established");
         let ended = line.closed().await;
         self.nodes.remove(&proof, number);
         Err(ended)
     }
 
-    /// Refuses a node while another process of the same identity answers: one of their machines is a copy of the other.
+    /// Rejects a node while another process with the same identity responds. One of the two
+    /// machines is then a clone.
     async fn check_alone(&self, who: &Who) -> Result<(), RpcError> {
         let Some(twin) = self.nodes.twin(who) else { return Ok(()) };
-        // An agent that was killed does not answer any more, whether the connection is known to have ended or not.
+        // A killed agent no longer responds, even if its connection still looks open.
         if twin.ask::<_, Who>("/who", &(), INTRODUCTION).await.is_err() {
             return Ok(());
         }
@@ -203,8 +208,9 @@ impl Port {
         let state = self.server.state();
         let other = state.node(id).map(|node| format!(" ({} at {})", node.name, node.http_addr));
         let reason = format!(
-            "another machine that is alive{} is node {id}, too: one is a copy of the other. On the copy, stop the agent, end its tasks \
-             with `stead agent -end-tasks`, and start it with an empty `client.state_dir`",
+            "another running machine{} is also node {id}, so one is a clone of the other; \
+             hint: on the clone, stop the agent, stop its tasks with `stead agent -end-tasks` \
+             and start it with an empty `client.state_dir`",
             other.unwrap_or_default()
         );
         Err(RpcError::new(Kind::Conflict, reason))
@@ -250,7 +256,7 @@ impl Port {
             .map_err(RpcError::away)
     }
 
-    /// The one thing that somebody may ask who has no certificate.
+    /// Handles enrollment, the only call allowed without a client certificate.
     async fn sign(&self, request: Request<Incoming>) -> Result<Bytes, RpcError> {
         let body = collect(request.into_body(), enroll::LONGEST);
         let body = within(JOIN, INTRODUCTION, body).await??;
@@ -277,13 +283,13 @@ impl Port {
         }
         if role != Role::Server {
             let reason =
-                format!("`{path}`: only servers may ask this: the certificate is a client's");
+                format!("`{path}` requires a server certificate, but the caller has a client certificate");
             return Err(RpcError::new(Kind::Denied, reason));
         }
         if let Some(what) = path.strip_prefix("/passed-on/") {
-            // Two servers that each think the other leads must not pass a call to and fro.
+            // Never forward twice: two servers that each consider the other the leader would loop.
             if !self.server.raft().leadership().borrow().is_leader() {
-                return Err(RpcError::away("it does not lead any more"));
+                return Err(RpcError::away("the server is no longer the leader"));
             }
             return node_endpoint::answer(&self.server, what, &body).await;
         }
@@ -294,25 +300,26 @@ impl Port {
             let answered = self.server.raft().handle_rpc(kind, &body).await;
             return answered.map_err(|error| RpcError::new(Kind::Conflict, error.to_string()));
         }
-        Err(RpcError::new(Kind::NotFound, format!("no call `{path}`; is this agent older?")))
+        Err(RpcError::new(Kind::NotFound, format!("unknown RPC `{path}`; this server may be older than the caller")))
     }
 
-    /// Answers what another agent passed on from whoever asked it. What is refused here was not done at all.
+    /// Serves an API request forwarded by another agent. A request rejected here had no effect.
     async fn answer_api(
         &self,
         request: Request<Incoming>,
         role: Result<Role, RpcError>,
     ) -> Response<Body> {
-        // As a node it is asked on the line that it dials itself, by servers only: what comes here was not looked at.
+        // Node requests are trusted only on the reverse connection, where a server has authorized
+        // them. Requests on this listener are not authorized yet.
         let station = forward::station(request.uri()).min(Station::Leader);
         let refused = match role {
             Err(error) => error.reason,
             Ok(_) if station == Station::Leader && !self.server.is_followed() => {
-                "it does not lead any more".to_owned()
+                "the server is no longer the leader".to_owned()
             }
-            // Where everybody may do everything, a node could make itself a server, and sign for others.
+            // Without ACLs, a node could otherwise create a server token and obtain the CA key.
             Ok(Role::Client) if !self.server.has_acl() && request.uri().path() == JOIN_TOKEN => {
-                let mut denied = Response::new(whole("Permission denied: ask on a server"));
+                let mut denied = Response::new(whole("Permission denied: run this on a server"));
                 *denied.status_mut() = StatusCode::FORBIDDEN;
                 return denied;
             }
@@ -327,7 +334,7 @@ impl Port {
     }
 }
 
-/// An error as an answer.
+/// Encodes an error as a response.
 pub(in crate::cluster) fn refusal(error: &RpcError) -> Response<Body> {
     let text = serde_json::to_vec(&Refusal::from(error)).unwrap_or_default();
     let mut response = Response::new(whole(text));

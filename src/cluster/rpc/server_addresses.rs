@@ -1,5 +1,8 @@
-//! ◇ Where an agent finds the servers: as its configuration says, and where they have told it since that they all are. So it needs
-//! none of them in particular, also after a restart. A server keeps so whom it has beside it, should its own data be lost.
+//! The server addresses that an agent knows: those in its configuration and those that servers have
+//! advertised since.
+//!
+//! The list is stored in `servers.json`, so a client depends on no particular server, even after a
+//! restart. A server stores its peers here in case it loses its Raft data.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,24 +14,25 @@ use tokio::sync::watch;
 
 use super::unreachable_since::Outage;
 
-/// More servers than any cluster has.
+/// Maximum number of advertised addresses, far above any real cluster size.
 const MOST: usize = 64;
 
-/// The addresses of the servers. Clones share what was learned.
+/// Known server addresses. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct ServerAddresses {
     configured: Arc<[String]>,
     told: watch::Sender<Vec<String>>,
-    /// Whether the servers want to know who asks.
+    /// Whether the servers enforce ACLs.
     have_acl: Arc<AtomicBool>,
     file: Option<Arc<Path>>,
     pub(in crate::cluster) outage: Outage,
 }
 
-/// What is kept.
+/// Contents of `servers.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Kept {
-    /// What the configuration said then. With another, the node belongs to another cluster, perhaps.
+    /// The configured addresses at the time of writing. If they have changed, the node may belong
+    /// to another cluster.
     configured: Vec<String>,
     told: Vec<String>,
     #[serde(default)]
@@ -36,13 +40,13 @@ struct Kept {
 }
 
 impl ServerAddresses {
-    /// Those of the configuration, and what `file` has of those that were told.
+    /// Combines the configured addresses with the advertised ones stored in `file`.
     pub(crate) fn new(configured: Vec<String>, file: Option<PathBuf>) -> Self {
         let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
-        // What cannot be read is told again.
+        // An unreadable file is harmless: the servers advertise their addresses again.
         let kept: Kept = serde_json::from_slice(&text).unwrap_or_default();
         let told = if configured.is_empty() {
-            // They were named once, on the command line.
+            // The addresses were given only once, on the command line.
             kept.configured.into_iter().chain(kept.told).collect()
         } else if kept.configured == configured {
             kept.told
@@ -50,7 +54,7 @@ impl ServerAddresses {
             Vec::new()
         };
         let told = watch::channel(told).0;
-        // Nothing opens because somebody wrote another address: the servers there will say.
+        // Changing the addresses must not disable ACLs. The new servers report their own mode.
         let have_acl = Arc::new(AtomicBool::new(kept.have_acl));
         Self {
             configured: configured.into(),
@@ -61,7 +65,7 @@ impl ServerAddresses {
         }
     }
 
-    /// Whether the servers want to know who asks, as they said last.
+    /// Returns whether the servers enforced ACLs at the last contact.
     pub(crate) fn have_acl(&self) -> bool {
         self.have_acl.load(Ordering::Relaxed)
     }
@@ -72,12 +76,12 @@ impl ServerAddresses {
         }
     }
 
-    /// Those that were told.
+    /// Returns the advertised addresses.
     pub(crate) fn told(&self) -> Vec<String> {
         self.told.borrow().clone()
     }
 
-    /// All of them, those of the configuration first.
+    /// Returns all addresses, the configured ones first.
     pub(crate) fn all(&self) -> Vec<String> {
         let mut all = self.configured.to_vec();
         for address in self.told.borrow().iter() {
@@ -88,24 +92,24 @@ impl ServerAddresses {
         all
     }
 
-    /// Notes where the servers say that they are.
+    /// Records the addresses that a server advertised.
     pub(in crate::cluster) fn learn(&self, mut told: Vec<String>) {
         let is_here = |address: &String| {
             let address = address.parse::<std::net::SocketAddr>();
             address.is_ok_and(|address| address.ip().is_loopback())
         };
         if !self.configured.iter().any(is_here) {
-            // Of a server that only its own machine reaches.
+            // A loopback address is usable only on the server's own host.
             told.retain(|address| !is_here(address));
         }
         told.truncate(MOST);
-        // Servers of an earlier version say nothing.
+        // Older servers advertise no addresses.
         if !told.is_empty() {
             self.set(told);
         }
     }
 
-    /// Notes that the servers are there, and nowhere else.
+    /// Replaces the advertised addresses.
     pub(in crate::cluster) fn set(&self, told: Vec<String>) {
         if *self.told.borrow() != told {
             self.told.send_replace(told);
@@ -119,11 +123,11 @@ impl ServerAddresses {
         let kept = Kept { configured, told, have_acl: self.have_acl() };
         let text = serde_json::to_vec(&kept).unwrap_or_default();
         if let Err(error) = write_atomic(file, &text, 0o600) {
-            tracing::warn!(file = %file.display(), %error, "where the servers are is not kept");
+            tracing::warn!(file = %file.display(), %error, "failed to store the server addresses");
         }
     }
 
-    /// Tells when there are others.
+    /// Subscribes to changes of the advertised addresses.
     pub(crate) fn follow(&self) -> watch::Receiver<Vec<String>> {
         self.told.subscribe()
     }

@@ -1,4 +1,5 @@
-//! ◇ The way to the servers: of a node without a server of its own to any of its list, of a server to the leader.
+//! Chooses the server to call. A client-only agent uses any known server, and a server uses the
+//! leader.
 
 use std::future::pending;
 use std::time::Duration;
@@ -19,51 +20,52 @@ use super::server_addresses::ServerAddresses;
 use crate::cluster::RpcError;
 use crate::cluster::pki::tls::Tls;
 
-/// When the next server is dialled beside one that has not answered: its machine may be off, which nobody tells.
+/// Delay before also dialing the next server. A host that is powered off sends no reset.
 const BESIDE: Duration = Duration::from_millis(300);
 
-/// The way to the servers.
+/// Strategy for choosing a server.
 #[derive(Debug)]
 pub(crate) enum Way {
-    /// To whichever of a list answers.
+    /// The first known server that responds.
     Any(AnyServer),
-    /// To the one that leads.
+    /// The current leader.
     Leader(Leader),
 }
 
 impl Way {
-    /// A line to a server that may help.
+    /// Returns a connection to the chosen server.
     pub(in crate::cluster) async fn line(&self) -> Result<Line, RpcError> {
         match self {
             Self::Any(any) => any.line().await,
             Self::Leader(leader) => {
                 let line = leader.line().await?;
-                // It leads only just, and answers in a moment; or nobody follows it any more.
+                // This server is the leader but cannot serve the call: it was just elected, or has
+                // lost its quorum.
                 line.ok_or_else(|| RpcError::away(leader.raft.quorum()))
             }
         }
     }
 
-    /// Notes where the servers say that they are, and whether they want to know who asks.
+    /// Records the server addresses and ACL mode from a heartbeat response.
     pub(in crate::cluster) fn learn(&self, servers: Vec<String>, has_acl: bool) {
         match self {
             Self::Any(any) => {
                 any.servers.note_acl(has_acl);
                 any.servers.learn(servers);
             }
-            // A server knows its cluster.
+            // A server has the Raft membership.
             Self::Leader(_) => {}
         }
     }
 
-    /// Leaves a server that could not help: another may know better.
+    /// Discards a connection after a failed call, so that the next call tries another server.
     pub(in crate::cluster) async fn leave(&self, line: &Line) {
         if let Self::Any(any) = self {
             any.leave(line).await;
         }
     }
 
-    /// Completes when anything is heard of who leads: a question may be asked anew.
+    /// Completes on the next leadership change of any kind.
     pub(in crate::cluster) fn moved(&self) -> BoxFuture<'static, ()> {
         match self {
             Self::Any(_) => pending().boxed(),
@@ -80,7 +82,7 @@ impl Way {
         }
     }
 
-    /// Completes when one is known to lead that did not when this was called.
+    /// Completes when a different server is known to be the leader.
     pub(in crate::cluster) fn replaced(&self) -> BoxFuture<'static, ()> {
         let Self::Leader(leader) = self else { return pending().boxed() };
         let (mut leadership, own) = (leader.raft.leadership(), leader.raft.id());
@@ -99,7 +101,7 @@ impl Way {
     }
 }
 
-/// The server that leads, as another sees it. Clones share their lines.
+/// Connects a server to the current leader. Cheap to clone; clones share connections.
 #[derive(Debug, Clone)]
 pub(crate) struct Leader {
     raft: RaftHandle,
@@ -107,12 +109,13 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// `lines` are not those of raft: what that says must not wait behind what people read.
+    /// `peers` must be separate from Raft's pool, so that Raft traffic does not queue behind API
+    /// responses.
     pub(crate) fn new(raft: RaftHandle, lines: Peers) -> Self {
         Self { raft, lines }
     }
 
-    /// The way to it; none when it is this server.
+    /// Returns a connection to the leader, or `None` if this server is the leader.
     pub(in crate::cluster) async fn line(&self) -> Result<Option<Line>, RpcError> {
         let mut leadership = self.raft.leadership();
         loop {
@@ -127,27 +130,27 @@ impl Leader {
             tokio::select! {
                 biased;
                 line = self.lines.line(&leader.member.address) => return line.map(Some),
-                // Whoever led is cut off, and would be dialled for longer than it takes to have another leader.
+                // Dialing a partitioned leader can take longer than electing a new one.
                 Ok(()) = leadership.changed() => {}
             }
         }
     }
 }
 
-/// Whichever server answers.
+/// Connects to the first server that responds.
 #[derive(Debug)]
 pub(crate) struct AnyServer {
     servers: ServerAddresses,
     tls: Tls,
     tasks: Tasks,
-    /// The server in use. Held while dialling, so that one dials for all.
+    /// Held while dialing, so that concurrent callers share one dial.
     current: Mutex<Current>,
 }
 
 /// The server in use.
 #[derive(Debug, Default)]
 struct Current {
-    /// Its place in the list; the next to be dialled when there is no line.
+    /// Position in the address list. Without a connection, the next server to dial.
     place: usize,
     line: Option<Line>,
 }
@@ -170,7 +173,8 @@ impl AnyServer {
         Ok(line)
     }
 
-    /// Who answers first, with its place in the list. It begins with the one at `first`.
+    /// Dials the servers with staggered starts, beginning at position `first`. Returns the first
+    /// connection and its position.
     async fn dial(&self, first: usize) -> Result<(usize, Line), RpcError> {
         let mut failures: Vec<RpcError> = Vec::new();
         let addresses = self.servers.all();
@@ -204,7 +208,8 @@ impl AnyServer {
         Err(RpcError::new(kind, reasons.join("; ")))
     }
 
-    /// An answer that comes late must not cost a newer line.
+    /// Discards `conn` only if it is still current. A late failure must not close a newer
+    /// connection.
     async fn leave(&self, line: &Line) {
         let mut current = self.current.lock().await;
         if current.line.as_ref().is_some_and(|used| used.is(line)) {

@@ -1,4 +1,5 @@
-//! ◇ Since when a node reaches none of its servers. The node keeps dialling with all patience; people who ask it meanwhile need not.
+//! Tracks how long a node has been unable to reach any server. The node keeps retrying with full
+//! timeouts, but API requests can fail fast.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -7,22 +8,22 @@ use stead_http::middleware::forward::HOLD;
 
 use crate::cluster::RpcError;
 
-/// Clones are the same one.
+/// Start of the current outage. Cheap to clone; clones share state.
 #[derive(Debug, Clone, Default)]
 pub(in crate::cluster) struct Outage {
-    /// When the first attempt began of those that all failed, and why the last did. Locked for moments only.
+    /// Start of the first failed attempt, and the error of the last. Never held across an await.
     failures: Arc<Mutex<Option<(Instant, RpcError)>>>,
 }
 
 impl Outage {
-    /// Notes how an attempt went that `began` then.
+    /// Records the outcome of a connection attempt. A success ends the outage.
     pub(in crate::cluster) fn note(&self, began: Instant, failure: Option<&RpcError>) {
         let mut failures = self.failures();
         let since = failures.as_ref().map_or(began, |(since, _)| *since);
         *failures = failure.map(|why| (since, why.clone()));
     }
 
-    /// Why no server is reached, once that has lasted longer than a request waits for one.
+    /// Returns the last error once the outage has lasted longer than a request waits for a server.
     pub(in crate::cluster) fn lasting(&self) -> Option<RpcError> {
         let (since, why) = self.failures().clone()?;
         (since.elapsed() >= HOLD).then_some(why)

@@ -1,4 +1,5 @@
-//! ◇ What a server tells the tasks of a node about the cluster: services that are well, and variables; and about themselves.
+//! Server side of the blocking queries that nodes make for their tasks: healthy service instances,
+//! variables and workload identities.
 
 use std::time::Duration;
 
@@ -8,10 +9,11 @@ use stead_model::{Index, NodeId, Variable, VariableMetadata};
 use stead_server::{Server, ServerError, Workload};
 use stead_state::{RowKey, State, Table, Topic};
 
-/// How long a question waits for news.
+/// Maximum time a query blocks.
 const WAIT: Duration = Duration::from_mins(5);
 
-/// The answer, as soon as its index is greater than `after`; at the latest after some minutes. `node` is the one that asks.
+/// Blocks until the result's index exceeds `after` or `MAX_WAIT` elapses. `node` is the calling
+/// node.
 pub(crate) async fn learn(
     server: &Server,
     node: &NodeId,
@@ -55,7 +57,7 @@ pub(crate) async fn learn(
             };
             news(server, (Topic::Table(Table::Variables), Table::Variables), after, look).await
         }
-        // A token is made when it is asked for: there is nothing to wait for.
+        // Tokens are signed on demand, so this query never blocks.
         Question::Identity { by, name } => {
             let token = server.sign_identity(&asker(server, node, by)?, name).await?;
             Ok((after.max(1), Told::Identity(token)))
@@ -63,20 +65,21 @@ pub(crate) async fn learn(
     }
 }
 
-/// What `look` finds when the state has something new of `topic`.
+/// Blocks until `topic` changes past `after`, then evaluates `read` on the state.
 async fn news(
     server: &Server,
     (topic, table): (Topic, Table),
     after: Index,
     look: impl Fn(&State) -> Result<Told, ServerError>,
 ) -> Result<(Index, Told), ServerError> {
-    // Before the first change of a table its index is 0, which is newer than nothing.
+    // A table that was never written has index 0. Report 1, so that a first query (`after` = 0)
+    // returns immediately.
     let look = |state: &State| (state.table_index(table).max(1), look(state));
     let (_, index, told) = server.watch().block(&[topic], after, WAIT, look).await;
     Ok((index.max(1), told?))
 }
 
-/// The task that asks, which must be one of the node's.
+/// Resolves the calling task and checks that it runs on `node`.
 fn asker(server: &Server, node: &NodeId, by: &Asker) -> Result<Workload, ServerError> {
     let workload = if by.is_from_job {
         server.workload_of_job(&by.alloc, &by.task)?
@@ -90,7 +93,7 @@ fn asker(server: &Server, node: &NodeId, by: &Asker) -> Result<Workload, ServerE
     Ok(workload)
 }
 
-/// Without its lock: who knows the lock's id can write the variable.
+/// Strips the lock, because the lock ID grants write access to the variable.
 fn shown(metadata: &VariableMetadata) -> VariableMetadata {
     VariableMetadata { lock: None, ..metadata.clone() }
 }

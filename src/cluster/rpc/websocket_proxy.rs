@@ -1,7 +1,7 @@
-//! ◇ A WebSocket that is passed on: bytes to and fro between two connections.
+//! Proxies a forwarded WebSocket by copying bytes between two connections.
 //!
-//! On HTTP/1.1 it begins with an upgrade (RFC 6455), on HTTP/2 with a CONNECT that names its protocol (RFC 8441). After
-//! that both are the same, so nothing of it is read here.
+//! A WebSocket starts with an upgrade on HTTP/1.1 (RFC 6455) and with an extended CONNECT on HTTP/2
+//! (RFC 8441). The framing after that is identical, so the proxy does not parse it.
 
 use base64::Engine as _;
 use http::{HeaderValue, header};
@@ -17,18 +17,19 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 /// RFC 6455, section 1.3.
 const SALT: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// So much is passed on at once.
+/// Size of the copy buffer.
 const PIECE: usize = 16 * 1024;
 
-/// The side of whoever asked.
+/// The caller's side of a WebSocket that is not upgraded yet.
 pub(in crate::cluster) struct Socket {
     upgrade: OnUpgrade,
-    /// What an upgrade must be answered with; nothing after a CONNECT.
+    /// Value of `Sec-WebSocket-Accept`. `None` for a CONNECT.
     accept: Option<HeaderValue>,
 }
 
 impl Socket {
-    /// The request as HTTP/2 has it, and its socket if it asks for one.
+    /// Converts a WebSocket request to an extended CONNECT and takes its upgrade. Other requests
+    /// are returned unchanged.
     pub(in crate::cluster) fn of(mut request: Request<Body>) -> (Request<Body>, Option<Self>) {
         let upgrades = request.headers().get(header::UPGRADE).is_some_and(|to| to == "websocket");
         let is_old = request.version() <= Version::HTTP_11;
@@ -42,7 +43,8 @@ impl Socket {
         (request, Some(socket))
     }
 
-    /// Joins it with the one that `response` opened, as long as whoever asked may, and gives the answer for that one.
+    /// Proxies between the caller and the socket that `response` opened, until the caller's access
+    /// is revoked. Returns the response for the caller.
     pub(in crate::cluster) fn join<B>(
         self,
         mut response: Response<B>,
@@ -52,7 +54,7 @@ impl Socket {
         let (ours, theirs, stop) = (self.upgrade, on(&mut response), tasks.stop_token());
         tasks.spawn("socket", async move {
             let joined = async {
-                // Ours is there only once the answer has gone out.
+                // The caller's upgrade completes only after the response is sent.
                 let (ours, theirs) = futures::try_join!(ours, theirs).ok()?;
                 pass(TokioIo::new(ours), TokioIo::new(theirs)).await;
                 Some(())
@@ -84,8 +86,8 @@ impl Socket {
     }
 }
 
-/// Passes everything on until `theirs` has said its last: a command that has ended takes nothing more, but how it ended is still
-/// on the way then.
+/// Copies in both directions until `theirs` closes. An exited command rejects further input while
+/// its exit status is still in transit.
 async fn pass(ours: impl AsyncRead + AsyncWrite, theirs: impl AsyncRead + AsyncWrite) {
     let (mut from_ours, mut to_ours) = tokio::io::split(ours);
     let (mut from_theirs, mut to_theirs) = tokio::io::split(theirs);
@@ -100,7 +102,7 @@ async fn pass(ours: impl AsyncRead + AsyncWrite, theirs: impl AsyncRead + AsyncW
     }
 }
 
-/// Passes on what comes until either side has had enough, and tells the other that this was all.
+/// Copies until EOF or an error, then shuts down the writer.
 async fn carry(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) {
     let mut piece = vec![0; PIECE];
     while let Ok(length @ 1..) = from.read(&mut piece).await {
@@ -108,11 +110,11 @@ async fn carry(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + 
             return;
         }
     }
-    // It may have gone already.
+    // The peer may have closed already.
     drop(to.shutdown().await);
 }
 
-/// What proves that an upgrade was understood.
+/// Computes `Sec-WebSocket-Accept`.
 fn accept(key: &HeaderValue) -> HeaderValue {
     let hash = sha1::Sha1::new().chain_update(key).chain_update(SALT).finalize();
     let text = base64::engine::general_purpose::STANDARD.encode(hash);

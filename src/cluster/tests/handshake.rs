@@ -1,4 +1,4 @@
-//! What a server answers to whoever dials it.
+//! Tests of authentication and limits on inbound connections.
 
 use stead_sys::error::Kind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -15,14 +15,14 @@ async fn a_node_is_who_it_says_only_with_the_secret_it_came_with() {
     let line = world.dial("client.global.nomad").await;
     let own = proof(1, "own");
     let unknown: Result<Leased, _> = line.ask("/node/heartbeat", &own, PATIENCE).await;
-    assert_eq!(unknown.unwrap_err().kind, Kind::NotFound, "it is to register");
+    assert_eq!(unknown.unwrap_err().kind, Kind::NotFound, "an unknown node must register");
     world.register(&line, &own).await.unwrap();
     line.ask::<_, Leased>("/node/heartbeat", &own, PATIENCE).await.unwrap();
     for stranger in [proof(1, "other"), proof(1, "")] {
         let told: Result<Leased, _> = line.ask("/node/heartbeat", &stranger, PATIENCE).await;
         let told = told.unwrap_err();
         assert_eq!(told.kind, Kind::Denied, "{told}");
-        assert!(told.reason.contains("its secret"), "{told}");
+        assert!(told.reason.contains("secret does not match"), "{told}");
         assert_eq!(world.register(&line, &stranger).await.unwrap_err().kind, Kind::Denied);
     }
     let mut odd = proof(2, "s");
@@ -108,7 +108,7 @@ async fn noise_and_silence_cost_the_others_nothing() {
     noisy.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
     let ended = tokio::time::timeout(PATIENCE, noisy.read_to_end(&mut answer)).await;
-    assert!(ended.is_ok(), "it is hung up on");
+    assert!(ended.is_ok(), "the server closes the connection");
     let line = world.dial("client.global.nomad").await;
     world.register(&line, &proof(1, "own")).await.unwrap();
     drop(silent);

@@ -1,4 +1,4 @@
-//! A server that leads, its port, and agents with certificates.
+//! Test fixture: a leader with an RPC listener, a CA and a fake node.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ use crate::agent::self_info::AgentFacts;
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A server that leads, and its port.
+/// A leader and its RPC listener.
 pub(super) struct World {
     pub(super) server: Server,
     pub(super) nodes: Nodes,
@@ -50,7 +50,7 @@ pub(super) struct World {
     pub(super) authority: Authority,
 }
 
-/// Signs certificates and keeps their files.
+/// Issues certificates and owns their files.
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
@@ -66,7 +66,7 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem, dir: tempfile::tempdir().unwrap() }
     }
 
-    /// Another one that writes over the files of this one.
+    /// Returns a new CA that overwrites this one's files.
     pub(super) fn replaced(self) -> Self {
         Self { dir: self.dir, ..Self::new() }
     }
@@ -78,7 +78,7 @@ impl Authority {
         let write = |file: &str, text: &str| {
             let path = self.dir.path().join(format!("{name}-{file}.pem"));
             std::fs::write(&path, text).unwrap();
-            // The kernel's own times for files are as coarse as its tick.
+            // The kernel's file timestamps have only tick resolution.
             let now = Duration::from_nanos(stead_sys::clock::unix_nanos().unsigned_abs());
             std::fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH + now).unwrap();
             path
@@ -91,13 +91,13 @@ impl Authority {
         }
     }
 
-    /// TLS of an agent whose certificate has that name, whatever it is for.
+    /// Returns a TLS configuration with a certificate for `name`, without checking the role.
     pub(super) fn tls(&self, name: &str) -> Tls {
         Tls::unchecked(&self.files(name), "global").unwrap()
     }
 }
 
-/// A server's port, with the API behind it.
+/// Builds an RPC server with the HTTP API behind it.
 pub(super) fn port(server: &Server, member: &Member, tls: Tls, nodes: Nodes, tasks: Tasks) -> Port {
     let raft = server.raft();
     let leader = || Leader::new(raft.clone(), Peers::new(tls.clone(), tasks.clone()));
@@ -123,7 +123,7 @@ pub(super) fn port(server: &Server, member: &Member, tls: Tls, nodes: Nodes, tas
     Port { server, tls, nodes, leader, founding, routes, tasks }
 }
 
-/// The API of an agent.
+/// Builds an agent's HTTP router.
 pub(super) fn routes(
     server: Option<&Server>,
     local: Option<Arc<dyn Local>>,
@@ -187,7 +187,7 @@ impl World {
 
     pub(super) async fn end(self) {
         self.server.shutdown(PATIENCE).await;
-        assert!(self.tasks.shutdown(PATIENCE).await, "everything ends when it is told");
+        assert!(self.tasks.shutdown(PATIENCE).await, "all tasks stop on shutdown");
     }
 }
 
@@ -196,7 +196,7 @@ pub(super) fn proof(number: u8, secret: &str) -> Proof {
     Proof { node: node.as_str().into(), secret: secret.to_owned() }
 }
 
-/// A node that answers from memory.
+/// A node API with canned responses.
 #[derive(Debug)]
 pub(super) struct FakeNode;
 
@@ -228,7 +228,7 @@ impl Local for FakeNode {
     }
 
     fn read(&self, _: AllocId, _: ReadRequest) -> BoxFuture<'_, LocalResult<Pieces>> {
-        // A file that is followed: one piece, and nothing more for ever.
+        // A followed file that yields one chunk and then blocks.
         let piece = Piece { file: "f".to_owned(), data: "one".into(), ..Piece::default() };
         let pieces = stream::iter([Ok(piece)]).chain(stream::pending()).boxed();
         std::future::ready(Ok(pieces)).boxed()
@@ -247,7 +247,7 @@ impl Local for FakeNode {
     }
 }
 
-/// The node as a server that it dialled asks it, once it is there.
+/// Waits for the node's reverse connection.
 pub(super) async fn connected(world: &World, node: &Node) -> Line {
     let found = async {
         loop {
@@ -260,7 +260,7 @@ pub(super) async fn connected(world: &World, node: &Node) -> Line {
     tokio::time::timeout(PATIENCE, found).await.unwrap()
 }
 
-/// What a node answers with.
+/// Returns the router of a fake node.
 pub(super) fn fake() -> stead_http::Router {
     routes(None, Some(Arc::new(FakeNode)), None)
 }

@@ -1,4 +1,4 @@
-//! A server's port and those who dial it, on loopback: honest, mistaken and hostile.
+//! Tests of the RPC listener on loopback, with valid, misconfigured and untrusted peers.
 
 mod handshake;
 mod harness;

@@ -1,4 +1,4 @@
-//! What a server asks of a node over the connection that the node made.
+//! Tests of server-to-node calls over the reverse connection.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::super::rpc::server_addresses::ServerAddresses;
 use super::super::rpc::server_picker::{AnyServer, Leader, Way};
 use super::harness::{PATIENCE, World, connected, fake, proof};
 
-/// A node that is there until the guard is dropped.
+/// Registers a node that stays connected until the guard is dropped.
 async fn joined(world: &World) -> (Node, DropGuard) {
     let own = proof(1, "own");
     let line = world.dial("client.global.nomad").await;
@@ -81,7 +81,7 @@ async fn a_followed_file_is_given_up_when_nobody_reads_it() {
     let world = World::new().await;
     let (node, _asked) = joined(&world).await;
     for _ in 0..300 {
-        // More than may be asked at once: each must be over when it is dropped.
+        // More than the concurrent stream limit, so each dropped response must close its stream.
         let mut answer = ask(&world, &node, &format!("fs/stream/{ALLOC}?path=x")).await.into_body();
         let asked = tokio::time::timeout(PATIENCE, answer.frame()).await.unwrap();
         assert!(!asked.unwrap().unwrap().into_data().unwrap().is_empty());
@@ -92,7 +92,7 @@ async fn a_followed_file_is_given_up_when_nobody_reads_it() {
 #[tokio::test]
 async fn who_takes_a_nodes_name_is_not_asked_in_its_place() {
     let world = World::new().await;
-    // It dials before the node is registered: nobody can tell yet.
+    // An impostor that connects before the node registers cannot be detected yet.
     let (early, late) = (proof(1, "early"), proof(1, "late"));
     let tls = world.tls("client.global.nomad");
     let asked = |tls, proof| Asked::new(tls, proof, fake(), world.tasks.clone());
@@ -102,7 +102,7 @@ async fn who_takes_a_nodes_name_is_not_asked_in_its_place() {
     let (node, _asked) = joined(&world).await;
     assert!(world.nodes.line(&node).is_some());
     assert_eq!(node.secret_id, "own");
-    // And after: it is refused, again and again.
+    // An impostor that connects after the registration is always rejected.
     let _late = asked(tls, late.clone()).by(world.address.clone());
     let as_it_says = Node { id: late.node, secret_id: late.secret, ..Node::default() };
     let never = tokio::time::timeout(PATIENCE / 20, connected(&world, &as_it_says)).await;
@@ -124,8 +124,8 @@ async fn a_copy_of_a_node_that_is_alive_may_not_speak_for_it() {
     let upstream = Servers::new(way).heeding(noted);
     let refused = upstream.register(Arc::new(node.clone())).await.unwrap_err();
     assert_eq!(refused.kind, Kind::Conflict);
-    assert!(refused.reason.contains("one is a copy of the other"), "{}", refused.reason);
-    // Once the first is gone, the other takes its place.
+    assert!(refused.reason.contains("one is a clone of the other"), "{}", refused.reason);
+    // The clone takes over once the original disconnects.
     drop(first);
     let taken = async {
         while upstream.register(Arc::new(node.clone())).await.is_err() {

@@ -1,4 +1,4 @@
-//! Three servers that reach each other through their ports, and nodes that reach any of them.
+//! Tests of three servers connected over RPC, with nodes that connect to any of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::harness::{Authority, PATIENCE, port, proof};
 struct Three {
     authority: Authority,
     servers: Vec<One>,
-    /// Their logs: what is kept in memory only cannot be told to others.
+    /// Holds the Raft logs. An in-memory log cannot be replicated.
     _dir: tempfile::TempDir,
 }
 
@@ -65,7 +65,7 @@ impl Three {
         Self { authority, servers, _dir: dir }
     }
 
-    /// Waits until one leads and all others know it; gives its place.
+    /// Waits until all servers know the leader, and returns its position.
     async fn leader(&self) -> usize {
         let agreed = async {
             loop {
@@ -87,7 +87,7 @@ impl Three {
     }
 }
 
-/// A node that only knows the servers at `addresses`, registered.
+/// Registers a node that knows only the servers at `addresses`.
 async fn node(three: &Three, addresses: Vec<String>, number: u8, tasks: &Tasks) -> Servers {
     let tls = three.authority.tls("client.global.nomad");
     let servers = ServerAddresses::new(addresses, None);
@@ -112,7 +112,7 @@ async fn three_servers_agree_over_their_ports_and_a_node_outlives_the_leader() {
     let leader = three.leader().await;
     let mut addresses: Vec<_> =
         three.servers.iter().map(|one| one.member.address.clone()).collect();
-    // A follower first: it passes on what the node says.
+    // Start with a follower, which forwards the node's calls.
     addresses.rotate_left(leader + 1);
     let tasks = Tasks::new("node", &Stop::new());
     let node = node(&three, addresses, 1, &tasks).await;
@@ -144,7 +144,7 @@ async fn a_follower_passes_on_what_many_nodes_ask_at_once() {
     let leader = three.leader().await;
     let follower = vec![three.servers[(leader + 1) % 3].member.address.clone()];
     let tasks = Tasks::new("nodes", &Stop::new());
-    // More than one node may ask at once.
+    // The follower forwards the calls of all these nodes over one connection.
     let nodes = (1..=90).map(|number| node(&three, follower.clone(), number, &tasks));
     let nodes = futures::future::join_all(nodes).await;
     let ids: Vec<_> = (1..=90).map(|number| proof(number, "own").node).collect();
@@ -156,7 +156,7 @@ async fn a_follower_passes_on_what_many_nodes_ask_at_once() {
         });
     }
     let beats = async {
-        // Those who wait are on their way before.
+        // Let the blocking queries start first.
         tokio::time::sleep(Duration::from_millis(200)).await;
         for (node, id) in nodes.iter().zip(&ids) {
             node.heartbeat(id).await.unwrap();
@@ -164,7 +164,7 @@ async fn a_follower_passes_on_what_many_nodes_ask_at_once() {
     };
     tokio::select! {
         () = beats => {}
-        early = futures::StreamExt::next(&mut waiting) => panic!("nothing was to tell: {early:?}"),
+        early = futures::StreamExt::next(&mut waiting) => panic!("a blocking query returned without a change: {early:?}"),
     }
     drop(waiting);
     assert!(tasks.shutdown(PATIENCE).await);

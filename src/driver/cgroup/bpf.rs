@@ -1,4 +1,4 @@
-//! ◇ Loading the device program into the kernel and attaching it to a cgroup (bpf(2)).
+//! Loads the device filter program and attaches it to a cgroup with bpf(2).
 
 use std::io;
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
@@ -9,10 +9,10 @@ const PROG_LOAD: libc::c_int = 5;
 const PROG_ATTACH: libc::c_int = 8;
 const TYPE_CGROUP_DEVICE: u32 = 15;
 const ATTACH_CGROUP_DEVICE: u32 = 6;
-/// Programs of ancestors are asked too.
+/// `BPF_F_ALLOW_MULTI`: the programs of ancestor cgroups also apply.
 const ALLOW_MULTI: u32 = 2;
 
-/// `union bpf_attr` for `BPF_PROG_LOAD`, as far as it is used.
+/// The prefix of `union bpf_attr` used by `BPF_PROG_LOAD`.
 #[repr(C)]
 #[derive(Default)]
 struct Load {
@@ -43,7 +43,8 @@ struct Attach {
 
 #[expect(unsafe_code, reason = "bpf(2) has no safe wrapper")]
 fn bpf<T>(command: libc::c_int, attributes: &T) -> io::Result<i32> {
-    // SAFETY: the kernel reads a struct of the given size; its pointers are into slices that outlive the call.
+    // SAFETY: the kernel reads a struct of the given size, whose pointers refer to slices that
+    // outlive the call.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, attributes, size_of::<T>()) };
     if result < 0 {
         return Err(io::Error::last_os_error());
@@ -51,8 +52,9 @@ fn bpf<T>(command: libc::c_int, attributes: &T) -> io::Result<i32> {
     i32::try_from(result).map_err(io::Error::other)
 }
 
-/// Every open and mknod of a process in the cgroup goes through `program` from now on, until it is removed.
-#[expect(unsafe_code, reason = "a descriptor that a syscall returned is owned by nobody yet")]
+/// Filters every device open and mknod in the cgroup through `program`, until the cgroup is
+/// removed.
+#[expect(unsafe_code, reason = "takes ownership of a descriptor returned by bpf(2)")]
 pub(super) fn attach(cgroup: BorrowedFd<'_>, program: &[Instruction]) -> io::Result<()> {
     let loaded = bpf(
         PROG_LOAD,
@@ -65,7 +67,7 @@ pub(super) fn attach(cgroup: BorrowedFd<'_>, program: &[Instruction]) -> io::Res
             ..Load::default()
         },
     )?;
-    // SAFETY: the kernel just made it for us.
+    // SAFETY: the descriptor was just created and has no other owner.
     let loaded = unsafe { OwnedFd::from_raw_fd(loaded) };
     let attach = Attach {
         target: cgroup.as_raw_fd(),

@@ -1,18 +1,21 @@
-//! ◆ Which device nodes a task may open, as rules, and on cgroup v2 as the program that enforces them.
+//! Device access rules, and the BPF program that enforces them on cgroup v2.
 //!
-//! cgroup v2 has no device controller: a BPF program of type `CGROUP_DEVICE`, attached to the cgroup, is asked at
-//! every open and mknod. Ours loads the four facts of the request and tries one rule after the other:
+//! cgroup v2 has no device controller. Instead, a `CGROUP_DEVICE` program attached to the cgroup
+//! runs on every open and mknod. The program loads the four fields of the request and tries each
+//! rule in turn:
 //!
 //! ```text
-//! r2 = kind   r3 = wanted access   r4 = major   r5 = minor
-//! rule: kind differs? access not within? major differs? minor differs? ──► next rule
+//! r2 = kind   r3 = requested access   r4 = major   r5 = minor
+//! rule: kind differs? access not a subset? major differs? minor differs? ──► next rule
 //!       otherwise return 1
 //! end:  return 0
 //! ```
+//!
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
-/// What a rule is about.
+/// Device node type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     Block,
@@ -20,7 +23,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The kernel's number (`BPF_DEVCG_DEV_…`).
+    /// Returns the `BPF_DEVCG_DEV_*` value.
     fn number(self) -> i32 {
         match self {
             Self::Block => 1,
@@ -34,13 +37,13 @@ pub(crate) const READ: i32 = 2;
 pub(crate) const WRITE: i32 = 4;
 const ALL: i32 = MKNOD | READ | WRITE;
 
-/// Something that is allowed; all else is not. `None` stands for any number.
+/// An allow rule. Access that matches no rule is denied. `None` matches any number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rule {
     pub kind: Kind,
     pub major: Option<u32>,
     pub minor: Option<u32>,
-    /// Sum of [`MKNOD`], [`READ`], [`WRITE`].
+    /// Bitmask of [`MKNOD`], [`READ`] and [`WRITE`].
     pub access: i32,
 }
 
@@ -49,7 +52,7 @@ impl Rule {
         Self { kind: Kind::Char, major: Some(major), minor, access: ALL }
     }
 
-    /// From the letters of the jobspec: `r`, `w`, `m`.
+    /// Builds a rule from the jobspec's permission letters: `r`, `w` and `m`.
     pub(crate) fn new(kind: Kind, major: u32, minor: u32, letters: &str) -> Self {
         let bit = |letter, bit| if letters.contains(letter) { bit } else { 0 };
         let access = bit('m', MKNOD) | bit('r', READ) | bit('w', WRITE);
@@ -57,7 +60,7 @@ impl Rule {
     }
 }
 
-/// Docker's list: any node may be made, but only these opened.
+/// Docker's default rules: any node can be created, but only the listed ones can be opened.
 pub(crate) const STANDARD: [Rule; 11] = [
     Rule { kind: Kind::Char, major: None, minor: None, access: MKNOD },
     Rule { kind: Kind::Block, major: None, minor: None, access: MKNOD },
@@ -72,12 +75,12 @@ pub(crate) const STANDARD: [Rule; 11] = [
     Rule::char(136, None),  // pts/*
 ];
 
-/// One instruction of eBPF (linux/bpf.h, `struct bpf_insn`).
+/// An eBPF instruction (`struct bpf_insn` in linux/bpf.h).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(C)]
 pub(super) struct Instruction {
     pub code: u8,
-    /// Destination in the low half, source in the high half.
+    /// Destination register in the low four bits, source register in the high four.
     pub registers: u8,
     pub offset: i16,
     pub immediate: i32,
@@ -96,7 +99,7 @@ const fn op(code: u8, to: u8, from: u8, offset: i16, immediate: i32) -> Instruct
     Instruction { code, registers: to | (from << 4), offset, immediate }
 }
 
-/// The program that allows what one of `rules` allows.
+/// Builds a program that allows an access if any of `rules` matches.
 pub(super) fn program(rules: &[Rule]) -> Vec<Instruction> {
     let mut program = vec![
         op(LOAD_WORD, 2, 1, 0, 0),
@@ -107,7 +110,7 @@ pub(super) fn program(rules: &[Rule]) -> Vec<Instruction> {
         op(LOAD_WORD, 5, 1, 8, 0),
     ];
     for rule in rules {
-        // Each jump leaves over what follows it in the rule.
+        // A failed check jumps to the next rule.
         let mut checks = vec![op(JUMP_UNLESS_EQUAL, 2, 0, 0, rule.kind.number())];
         if rule.access != ALL {
             checks.push(op(COPY, 1, 3, 0, 0));
@@ -122,7 +125,7 @@ pub(super) fn program(rules: &[Rule]) -> Vec<Instruction> {
         let length = checks.len();
         for (at, check) in checks.iter_mut().enumerate() {
             if check.code == JUMP_UNLESS_EQUAL || check.code == JUMP_UNLESS_SAME {
-                // The checks after it, and the two instructions that allow.
+                // Skip the remaining checks and the two instructions that return 1.
                 check.offset = i16::try_from(length - at - 1 + 2).unwrap_or(i16::MAX);
             }
         }
@@ -141,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs the program as the kernel would.
+    /// Interprets the program as the kernel would.
     fn run(program: &[Instruction], kind: i32, access: i32, major: u32, minor: u32) -> bool {
         let context = [(access << 16 | kind).cast_unsigned(), major, minor];
         let mut registers = [0_u32; 11];

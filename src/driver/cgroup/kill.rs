@@ -1,4 +1,4 @@
-//! ◇ Killing everything in a cgroup, faster than a fork bomb grows.
+//! Kills all processes in a cgroup, including a running fork bomb.
 
 use std::{fs, io};
 
@@ -9,12 +9,12 @@ use nix::unistd::Pid;
 use super::limits::Version;
 use super::{Cgroup, pause, write_value};
 
-/// Waits between looks, in milliseconds; the last one is repeated. Most processes are gone within the first.
+/// Backoff between polls. The last value repeats. Most processes are gone after the first delay.
 const WAITS: [u16; 5] = [1, 1, 2, 5, 10];
-/// Some five seconds for the kernel to take the last process away.
+/// Gives the processes about five seconds to disappear.
 const ROUNDS: usize = 500;
 
-/// Kills all and waits until none is left.
+/// Kills all processes and waits until none remain.
 pub(super) fn kill(cgroup: &Cgroup) -> io::Result<()> {
     for round in 0..ROUNDS {
         if cgroup.pids().is_empty() {
@@ -26,13 +26,13 @@ pub(super) fn kill(cgroup: &Cgroup) -> io::Result<()> {
         }
         pause(WAITS.get(round).copied().unwrap_or(10));
     }
-    // A zombie of somebody else's child is in the list until its parent looks; it runs no more.
+    // A zombie stays listed until its parent reaps it, but it is no longer running.
     if cgroup.pids().into_iter().all(is_zombie) {
         return Ok(());
     }
     Err(io::Error::new(
         io::ErrorKind::TimedOut,
-        "processes survive SIGKILL, probably in the kernel",
+        "processes survived SIGKILL, probably in uninterruptible sleep",
     ))
 }
 
@@ -40,7 +40,7 @@ fn strike(cgroup: &Cgroup) -> io::Result<()> {
     match cgroup.version() {
         Version::V2 => {
             let Some(dir) = cgroup.dir("cgroup") else { return Ok(()) };
-            // Linux 5.14. Before it, one by one.
+            // `cgroup.kill` needs Linux 5.14. Older kernels fall back to signalling each process.
             if write_value(&dir.join("cgroup.kill"), "1").is_ok() {
                 return Ok(());
             }
@@ -49,8 +49,8 @@ fn strike(cgroup: &Cgroup) -> io::Result<()> {
         Version::V1 => {
             let state = cgroup.dir("freezer").map(|dir| dir.join("freezer.state"));
             if let Some(state) = &state {
-                // Frozen processes cannot fork while they are counted. Not every kernel freezes in time;
-                // the next round gets what slipped through.
+                // Frozen processes cannot fork while they are listed. Freezing is asynchronous, so
+                // the next attempt catches any that escaped.
                 drop(write_value(state, "FROZEN"));
             }
             let signalled = signal_all(cgroup);

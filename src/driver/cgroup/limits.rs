@@ -1,4 +1,5 @@
-//! ◆ What is written into which control file so that a task stays within its resources.
+//! Translates a task's resource limits into cgroup control file writes.
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Display;
 
@@ -6,23 +7,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::Resources;
 
-/// Which interface the controllers have. The hybrid layout is v1.
+/// cgroup interface version. The hybrid layout counts as v1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Version {
     V1,
     V2,
 }
 
-/// A task's limits: its resources and what its driver's config adds.
+/// A task's limits, from its `resources` block and its driver config.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Limits {
     pub cpu_shares: u64,
-    /// Microseconds of CPU time per period, and the period.
+    /// CPU quota and period, in microseconds.
     pub cpu_quota: Option<(u64, u64)>,
     pub cores: Option<String>,
-    /// Bytes.
+    /// Hard limit, in bytes.
     pub memory: Option<u64>,
-    /// Bytes the kernel leaves to the task as long as it can.
+    /// Soft reservation, in bytes.
     pub reservation: Option<u64>,
     pub pids: Option<u64>,
 }
@@ -40,17 +41,18 @@ impl Limits {
     }
 }
 
-/// One write into one control file.
+/// A write to one control file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Setting {
     pub controller: &'static str,
     pub file: &'static str,
     pub value: String,
-    /// Without it the limit would not bind. The others are refinements that not every kernel offers.
+    /// The limit is not enforced without this write. Optional writes use files that some kernels
+    /// lack.
     pub required: bool,
 }
 
-/// The writes, in order.
+/// Returns the writes in the order they must be applied.
 pub(super) fn settings(version: Version, limits: &Limits) -> Vec<Setting> {
     match version {
         Version::V1 => v1(limits),
@@ -80,7 +82,7 @@ fn v1(limits: &Limits) -> Vec<Setting> {
     }
     if let Some(memory) = limits.memory {
         settings.push(must("memory", "memory.limit_in_bytes", memory));
-        // Memory and swap together: no swap beyond the limit. Absent where swap is not accounted.
+        // Limits memory plus swap. The file is missing if swap accounting is off.
         settings.push(may("memory", "memory.memsw.limit_in_bytes", memory));
         settings.push(may("memory", "memory.swappiness", 0));
     }
@@ -117,7 +119,8 @@ fn v2(limits: &Limits) -> Vec<Setting> {
     settings
 }
 
-/// The weight (1 to 10000) that stands to others as the shares (2 to 262144) do; runc and crun use the same line.
+/// Maps v1 shares (2 to 262144) linearly to a v2 weight (1 to 10000), with the formula of runc and
+/// crun.
 fn weight(shares: u64) -> u64 {
     1 + ((shares.clamp(2, 262_144) - 2) * 9999) / 262_142
 }

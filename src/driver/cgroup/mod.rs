@@ -1,8 +1,9 @@
-//! ◇ The cgroup of one task: made, limited, joined, killed and removed, on cgroup v1, on the hybrid layout
-//! (counted as v1: the controllers are there) and on v2.
+//! Creates, limits, joins, kills and removes a task's cgroup.
 //!
-//! The task's cgroup is `<parent>/<alloc id>.<task>` in each hierarchy. libcontainer only joins what is made
-//! here, so a container and a raw process are limited by the same few lines.
+//! Supports cgroup v1, v2 and the hybrid layout, which is treated as v1 because the controllers are
+//! attached there. The task's cgroup is `<parent>/<alloc id>.<task>` in each hierarchy.
+//! libcontainer only joins the cgroup created here, so containers and raw processes share the code
+//! that applies limits.
 
 mod bpf;
 pub(crate) mod devices;
@@ -22,39 +23,40 @@ use stead_model::cpuset;
 
 use self::limits::{Limits, Setting, Version};
 
-/// v1 controllers a task is put into. Others (blkio, devices, …) libcontainer joins by itself.
+/// v1 controllers managed here. libcontainer joins the others (blkio, devices, …) itself.
 const CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "cpuset", "freezer", "memory", "pids"];
 
-/// Where v2 is mounted when it is alone, and the hierarchies of v1 are below.
+/// The v2 mount point on a unified host, and the parent of the v1 mount points otherwise.
 const USUAL: &str = "/sys/fs/cgroup";
 
-/// Where the cgroup filesystems are mounted.
+/// Mount points of the cgroup filesystems.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// Each mount with its controllers.
+    /// Controllers and mount point of each hierarchy.
     V1(Vec<(Vec<String>, PathBuf)>),
     V2(PathBuf),
 }
 
 impl Layout {
     pub(crate) fn detect() -> io::Result<Self> {
-        // It stays as it is while the machine runs, and each container adds to the list that it is found in.
+        // Cached, because the layout does not change and mountinfo grows with every container.
         static FOUND: OnceLock<Layout> = OnceLock::new();
         if let Some(found) = FOUND.get() {
             return Ok(found.clone());
         }
-        // As libcontainer tells, and without that list: each shim asks anew.
+        // The same test as libcontainer's. It avoids reading mountinfo, which every shim would
+        // repeat.
         if statfs(USUAL).is_ok_and(|found| found.filesystem_type() == CGROUP2_SUPER_MAGIC) {
             return Ok(FOUND.get_or_init(|| Self::V2(USUAL.into())).clone());
         }
         let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
         let found = Self::parse(&mountinfo).ok_or_else(|| {
-            io::Error::other("no cgroup filesystem is mounted below /sys/fs/cgroup")
+            io::Error::other("no cgroup filesystem is mounted under /sys/fs/cgroup")
         })?;
         Ok(FOUND.get_or_init(|| found).clone())
     }
 
-    /// From the text of proc(5) mountinfo. A machine with any of the v1 controllers is v1.
+    /// Parses proc(5) mountinfo. A host with any v1 controller counts as v1.
     fn parse(mountinfo: &str) -> Option<Self> {
         let mut v1: Vec<(Vec<String>, PathBuf)> = Vec::new();
         let mut v2 = None;
@@ -107,11 +109,11 @@ impl Layout {
     }
 }
 
-/// One task's cgroup. It need not exist.
+/// A task's cgroup, which may not exist yet.
 #[derive(Debug, Clone)]
 pub(crate) struct Cgroup {
     layout: Layout,
-    /// Below each mount, without a leading slash.
+    /// Path relative to each mount point.
     path: PathBuf,
 }
 
@@ -120,7 +122,7 @@ impl Cgroup {
         Ok(Self { layout: Layout::detect()?, path: path_of(parent, alloc_id, task) })
     }
 
-    /// As the OCI spec wants it.
+    /// Returns the absolute path that the OCI spec's `cgroupsPath` requires.
     pub(crate) fn absolute(&self) -> PathBuf {
         Path::new("/").join(&self.path)
     }
@@ -129,7 +131,7 @@ impl Cgroup {
         self.layout.version()
     }
 
-    /// The directory of one controller, whether or not it exists.
+    /// Returns the directory for `controller`, whether or not it exists.
     fn dir(&self, controller: &str) -> Option<PathBuf> {
         self.layout.mount_of(controller).map(|mount| mount.join(&self.path))
     }
@@ -138,7 +140,7 @@ impl Cgroup {
         self.layout.mounts().into_iter().map(|mount| mount.join(&self.path)).collect()
     }
 
-    /// Makes the cgroup and sets the limits. An existing one is used as it is and limited again.
+    /// Creates the cgroup, or reuses an existing one, and applies the limits.
     pub(crate) fn create(&self, limits: &Limits) -> io::Result<()> {
         if let Layout::V2(mount) = &self.layout {
             delegate(mount, &self.path)?;
@@ -160,8 +162,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Keeps every device but the listed ones from the processes in it. On v1 libcontainer does that, with rules
-    /// of the same meaning. Fails on a v2 kernel without `CGROUP_BPF`.
+    /// Restricts device access to `rules`. Does nothing on v1, where libcontainer applies
+    /// equivalent rules. Fails on a v2 kernel without `CGROUP_BPF`.
     pub(crate) fn guard_devices(&self, rules: &[devices::Rule]) -> io::Result<()> {
         match &self.layout {
             Layout::V1(_) => Ok(()),
@@ -172,10 +174,12 @@ impl Cgroup {
         }
     }
 
-    /// Open files: a process with one thread that writes `0` into each has joined.
+    /// Opens the membership file of each hierarchy. A single-threaded process joins by writing `0`
+    /// to each.
     pub(crate) fn entrances(&self) -> io::Result<Vec<File>> {
         let file = match self.version() {
-            // A thread that moves itself alone need not wait for an RCU grace period, as whole processes do.
+            // Moving only the calling thread avoids the RCU grace period that moving a whole
+            // process waits for.
             Version::V1 => "tasks",
             Version::V2 => "cgroup.procs",
         };
@@ -183,9 +187,9 @@ impl Cgroup {
         self.dirs().into_iter().map(open).collect()
     }
 
-    /// Every process in it and below it.
+    /// Returns the PIDs in this cgroup and its descendants.
     pub(crate) fn pids(&self) -> Vec<i32> {
-        // The pids and the freezer controllers see the same processes; memory is there even where they are not.
+        // Every hierarchy lists the same processes, so use the first one that is mounted.
         let dir = ["pids", "freezer", "memory", "cpu"].iter().find_map(|name| self.dir(name));
         let mut pids = Vec::new();
         if let Some(dir) = dir {
@@ -194,12 +198,12 @@ impl Cgroup {
         pids
     }
 
-    /// Kills every process in it, also those that fork while this runs, and waits until they are gone.
+    /// Kills all processes, including any forked meanwhile, and waits until they are gone.
     pub(crate) fn kill(&self) -> io::Result<()> {
         kill::kill(self)
     }
 
-    /// How many processes the kernel killed in it for want of memory.
+    /// Returns the number of OOM kills in this cgroup.
     pub(crate) fn oom_kills(&self) -> u64 {
         let Some(dir) = self.dir("memory") else { return 0 };
         let file = match self.version() {
@@ -212,11 +216,12 @@ impl Cgroup {
             .unwrap_or(0)
     }
 
-    /// Removes it in every hierarchy, also those that libcontainer joined. Nothing there is no error.
+    /// Removes the cgroup from every hierarchy, including those that libcontainer joined. A missing
+    /// cgroup is not an error.
     pub(crate) fn remove(&self) -> io::Result<()> {
         let mut dirs = self.dirs();
         if let Layout::V1(_) = self.layout {
-            // Every mounted hierarchy, named or not: what is not there is skipped.
+            // Try every mounted hierarchy. Missing directories are skipped.
             for entry in fs::read_dir(USUAL)?.flatten() {
                 dirs.push(entry.path().join(&self.path));
             }
@@ -228,10 +233,11 @@ impl Cgroup {
     }
 }
 
-/// Makes the next moves of processes into cgroups fast.
+/// Speeds up the cgroup migrations that follow.
 ///
-/// The first one after a quiet time waits for an RCU grace period, 6 to 20 ms; those that follow soon do not
-/// (`cgroup_threadgroup_rwsem`, kernel/rcu/sync.c). This takes the wait on itself, by moving the caller to where it is.
+/// The first migration after an idle period waits 6 to 20 ms for an RCU grace period, and those
+/// shortly after it do not (`cgroup_threadgroup_rwsem`, kernel/rcu/sync.c). This function absorbs
+/// that wait by moving the caller into the cgroup it is already in.
 pub(crate) fn expect_moves() {
     let Ok(layout) = Layout::detect() else { return };
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -242,12 +248,13 @@ pub(crate) fn expect_moves() {
         }),
     };
     if let Some(place) = place {
-        // Refused where the place has children with controllers: the wait is over by then too.
+        // The write fails if the cgroup has children with controllers, but only after the wait.
         drop(write_value(&place.join("cgroup.procs"), "0"));
     }
 }
 
-/// The path of a process in the hierarchy of that controller, from cgroups(7)' `/proc/<pid>/cgroup`; v2 has none.
+/// Finds the cgroup path for `controller` in the contents of `/proc/<pid>/cgroup`. Pass an empty
+/// controller for v2.
 fn place_in<'a>(lines: &'a str, controller: &str) -> Option<&'a str> {
     lines.lines().find_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
@@ -260,12 +267,12 @@ fn refused(dir: &Path, setting: &Setting, source: &io::Error) -> io::Error {
     let what = if source.kind() == io::ErrorKind::NotFound {
         format!("the {controller} controller is not available in {}", dir.display())
     } else {
-        format!("set {file} to {value}: {source}")
+        format!("failed to set {file} to {value}: {source}")
     };
     io::Error::new(source.kind(), what)
 }
 
-/// `<parent>/<alloc id>.<task>`; bytes that could mean something to a path are written as `%xx`.
+/// Returns `<parent>/<alloc id>.<task>`. Bytes that are unsafe in a path are escaped as `%xx`.
 fn path_of(parent: &str, alloc_id: &str, task: &str) -> PathBuf {
     let mut leaf = String::new();
     for byte in format!("{alloc_id}.{task}").bytes() {
@@ -277,7 +284,7 @@ fn path_of(parent: &str, alloc_id: &str, task: &str) -> PathBuf {
     PathBuf::from(parent.trim_matches('/')).join(leaf)
 }
 
-/// Kills and removes every cgroup of an allocation below `parent`.
+/// Kills and removes all cgroups of an allocation under `parent`.
 pub(crate) fn end_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
     let layout = Layout::detect()?;
     let parent = Path::new(parent.trim_matches('/'));
@@ -293,7 +300,8 @@ pub(crate) fn end_alloc(parent: &str, alloc_id: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets tasks of `parent` (each an allocation and a name) run on every core but `taken`; on all where that would leave none.
+/// Sets the cpuset of `tasks` (allocation ID and task name) to all cores except `reserved`, or to
+/// all cores if none would remain.
 pub(crate) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) -> io::Result<()> {
     let layout = Layout::detect()?;
     let Some(mount) = layout.mount_of("cpuset") else { return Ok(()) };
@@ -304,7 +312,7 @@ pub(crate) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) 
     let all = mount.join(parent.trim_matches('/')).join(all);
     let all = match fs::read_to_string(all) {
         Ok(text) => cpuset::read(&text),
-        // No task has been there yet, or the kernel has no such controller.
+        // No task has run yet, or the kernel has no cpuset controller.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
@@ -315,14 +323,14 @@ pub(crate) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) 
         let file = mount.join(path_of(parent, alloc_id, task)).join("cpuset.cpus");
         let set = || {
             let now = fs::read_to_string(&file)?;
-            // v2: nothing written there means all that the parent has.
+            // On v2, an empty file means all of the parent's cores.
             let is_free = now.trim().is_empty() && taken.is_empty();
             if now.trim() == left || is_free { Ok(()) } else { write_value(&file, &left) }
         };
         match set() {
-            // It has not begun, or has just ended.
+            // The task has not started yet or has just exited.
             Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => {}
-            // One that cannot be moved keeps the others from nothing.
+            // Continue with the remaining tasks.
             Err(error) => result = Err(error),
             Ok(()) => {}
         }
@@ -330,10 +338,10 @@ pub(crate) fn keep_off(parent: &str, taken: &[u16], tasks: &[(String, String)]) 
     result
 }
 
-/// Removes the parent of all tasks' cgroups if no task runs in it. For the end of the agent's life.
+/// Removes the parent cgroup of all tasks if no task is running. Called at agent shutdown.
 ///
-/// A shim tells how its task ended before it removes the cgroup, so one without processes is about to go: it is waited for,
-/// for a second at most.
+/// A shim records the exit status before it removes the task's cgroup. An empty child cgroup is
+/// therefore about to disappear, and this waits up to one second for it.
 pub(crate) fn remove_parent(parent: &str) {
     let parent = parent.trim_matches('/');
     if parent.is_empty() {
@@ -360,19 +368,19 @@ fn write_value(path: &Path, value: &str) -> io::Result<()> {
     OpenOptions::new().write(true).open(path)?.write_all(value.as_bytes())
 }
 
-/// v2: a controller works in a cgroup when each of its ancestors passes it on.
+/// Enables the controllers in every ancestor, which v2 requires before a cgroup can use them.
 fn delegate(mount: &Path, path: &Path) -> io::Result<()> {
     let mut dir = mount.to_path_buf();
     let below: Vec<_> = path.components().collect();
     for (depth, part) in below.iter().enumerate() {
         let available = fs::read_to_string(dir.join("cgroup.controllers"))?;
         let control = dir.join("cgroup.subtree_control");
-        // Each write takes the lock of all cgroups, also one that changes nothing.
+        // Skip redundant writes, because each one takes the global cgroup lock.
         let passed = fs::read_to_string(&control)?;
         for controller in available.split_whitespace() {
             let is_wanted = ["cpu", "cpuset", "memory", "pids", "io"].contains(&controller);
             if is_wanted && passed.split_whitespace().all(|one| one != controller) {
-                // One by one: a controller that cannot be passed on must not keep the others back.
+                // Enable one at a time, so that one failing controller does not block the others.
                 drop(write_value(&control, &format!("+{controller}")));
             }
         }
@@ -384,7 +392,7 @@ fn delegate(mount: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// v1: a new cpuset is empty and nothing can join it until it has cores and memory nodes.
+/// Copies the parent's cores and memory nodes. On v1, a new cpuset is empty and cannot be joined.
 fn inherit_cpuset(dir: &Path) -> io::Result<()> {
     for file in ["cpuset.cpus", "cpuset.mems"] {
         if !fs::read_to_string(dir.join(file))?.trim().is_empty() {
@@ -409,7 +417,7 @@ fn collect_pids(dir: &Path, pids: &mut Vec<i32>) {
     }
 }
 
-/// Removes a cgroup directory with what a task made below it. A dying process keeps it busy for a moment.
+/// Removes a cgroup and its descendants. Retries while exiting processes keep it busy.
 fn remove_tree(dir: &Path) -> io::Result<()> {
     for attempt in 0..200 {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -430,7 +438,7 @@ fn remove_tree(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits without doing anything: the kernel has no event for the last breath of a v1 cgroup.
+/// Sleeps. v1 has no event for a cgroup becoming empty, so callers poll.
 fn pause(millis: u16) {
     let _ = poll(&mut [], PollTimeout::from(millis));
 }

@@ -1,4 +1,4 @@
-//! ◇ What a task uses, read from its cgroup.
+//! Reads a task's resource usage from its cgroup.
 
 use std::fs;
 use std::path::Path;
@@ -6,38 +6,38 @@ use std::path::Path;
 use super::Cgroup;
 use super::limits::Version;
 
-/// One reading of a task's counters. Rates are the difference of two readings.
+/// A sample of a task's counters. Compute rates from the difference between two samples.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskStats {
-    /// Wall clock of the reading, Unix nanoseconds.
+    /// Sample time, in Unix nanoseconds.
     pub at: i64,
-    /// CPU time since the start, nanoseconds.
+    /// Total CPU time, in nanoseconds.
     pub cpu_total: u64,
-    /// Of it in user mode, nanoseconds.
+    /// User CPU time, in nanoseconds.
     pub cpu_user: u64,
-    /// Of it in the kernel, nanoseconds.
+    /// System CPU time, in nanoseconds.
     pub cpu_system: u64,
-    /// Periods in which the task hit its CPU quota.
+    /// Number of periods in which the task hit its CPU quota.
     pub throttled_periods: u64,
-    /// Time it was held back for that, nanoseconds.
+    /// Total time throttled, in nanoseconds.
     pub throttled_time: u64,
-    /// Bytes charged, page cache included.
+    /// Memory charged, including page cache, in bytes.
     pub memory_usage: u64,
-    /// The most that was ever charged.
+    /// Peak memory usage, in bytes.
     pub memory_max_usage: u64,
-    /// Anonymous memory, bytes.
+    /// Anonymous memory, in bytes.
     pub memory_rss: u64,
-    /// Page cache, bytes.
+    /// Page cache, in bytes.
     pub memory_cache: u64,
-    /// Swapped out, bytes.
+    /// Swap usage, in bytes.
     pub memory_swap: u64,
-    /// Kernel memory, bytes.
+    /// Kernel memory, in bytes.
     pub memory_kernel: u64,
-    /// Processes of the task.
+    /// PIDs of the task's processes.
     pub pids: Vec<i32>,
 }
 
-/// The number after `name` in a text of `name number` lines.
+/// Returns the value of `name` in a file of `name value` lines.
 pub(super) fn field(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
 }
@@ -50,7 +50,7 @@ fn text(dir: &Path, file: &str) -> String {
     fs::read_to_string(dir.join(file)).unwrap_or_default()
 }
 
-/// Reads the counters. What the kernel does not offer is 0.
+/// Reads the counters. Any that the kernel does not provide are 0.
 pub(crate) fn read(cgroup: &Cgroup) -> TaskStats {
     let mut stats = match cgroup.version() {
         Version::V1 => read_v1(cgroup),

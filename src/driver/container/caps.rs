@@ -1,9 +1,10 @@
-//! ◆ Which capabilities a container gets.
+//! Computes a container's capability set. Pure: no I/O, clock or randomness.
 
 use crate::DriverError;
 
-/// Docker's set without `CAP_NET_RAW`, as Nomad has it: with that, a container can pass itself off as its neighbours on the bridge
-/// (CVE-2021-32575). Ping needs none: see `net.ipv4.ping_group_range`.
+/// Docker's default set without `CAP_NET_RAW`, as in Nomad. That capability lets a container spoof
+/// its neighbours on the bridge (CVE-2021-32575). Ping works without it through
+/// `net.ipv4.ping_group_range`.
 pub(super) const DEFAULT: [&str; 13] = [
     "CAP_AUDIT_WRITE",
     "CAP_CHOWN",
@@ -20,7 +21,7 @@ pub(super) const DEFAULT: [&str; 13] = [
     "CAP_SYS_CHROOT",
 ];
 
-/// All that Linux has, in the order of their numbers.
+/// All Linux capabilities, in numeric order.
 const ALL: [&str; 41] = [
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -65,13 +66,13 @@ const ALL: [&str; 41] = [
     "CAP_CHECKPOINT_RESTORE",
 ];
 
-/// What a task asks for, beside what it gets anyway.
+/// A task's requested changes to the default capability set.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wish<'a> {
     pub driver: &'static str,
     pub add: &'a [String],
     pub drop: &'a [String],
-    /// The owner's `allow_caps`. Empty is Docker's set.
+    /// The plugin's `allow_caps`. Empty means the default set.
     pub allowed: &'a [String],
 }
 
@@ -87,11 +88,11 @@ fn canonical(driver: &'static str, key: &str, name: &str) -> Result<String, Driv
     Err(DriverError::InvalidValue {
         driver,
         key: key.to_owned(),
-        why: format!("Linux has no capability `{name}`"),
+        why: format!("unknown capability `{name}`"),
     })
 }
 
-/// The capabilities in the order of their numbers.
+/// Returns the task's capabilities in numeric order.
 pub(super) fn resolve(wish: Wish<'_>) -> Result<Vec<String>, DriverError> {
     let names = |key: &str, list: &[String]| -> Result<Vec<String>, DriverError> {
         list.iter().map(|name| canonical(wish.driver, key, name)).collect()
@@ -115,30 +116,30 @@ pub(super) fn resolve(wish: Wish<'_>) -> Result<Vec<String>, DriverError> {
     let has = |list: &[String], cap: &str| list.iter().any(|name| name == "ALL" || name == cap);
     let kept = |cap: &str| {
         let by_default = DEFAULT.contains(&cap) && (allowed.is_empty() || may(cap));
-        // An added one stays, whatever is dropped as a whole; one dropped by its name goes.
+        // `cap_add` overrides `cap_drop = ["all"]`, but not a drop by name.
         let added = has(&add, cap) && !drop.iter().any(|name| name == cap);
         added || (by_default && !has(&drop, cap))
     };
     Ok(ALL.iter().filter(|cap| kept(cap)).map(|cap| (*cap).to_owned()).collect())
 }
 
-/// Whether a task asked for whatever there is.
+/// Returns whether `capabilities` is the full set.
 pub(super) fn is_all(capabilities: &[String]) -> bool {
     capabilities.len() == ALL.len()
 }
 
-/// Those that a process may have at all, from its `/proc/<pid>/status`: a bit for each number.
+/// Parses the bounding set from `/proc/<pid>/status`, as one bit per capability.
 pub(super) fn bounds(status: &str) -> u64 {
     let mask = status.lines().find_map(|line| line.strip_prefix("CapBnd:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(u64::MAX)
 }
 
-/// Whether a capability is among them.
+/// Returns whether the bounding set contains the capability.
 pub(super) fn has(bounds: u64, name: &str) -> bool {
     ALL.iter().position(|cap| *cap == name).is_some_and(|number| bounds >> number & 1 == 1)
 }
 
-/// Every one, for privileged containers.
+/// Returns the full set, for privileged containers.
 pub(super) fn all() -> Vec<String> {
     ALL.iter().map(|cap| (*cap).to_owned()).collect()
 }
@@ -176,7 +177,8 @@ mod tests {
         let error = resolved(&["sys_admin"], &[], &[]).unwrap_err().to_string();
         assert_eq!(
             error,
-            "driver `docker`: `cap_add CAP_SYS_ADMIN` is not allowed on this node; its owner may set `allow_caps` in the agent's `plugin \"docker\"`"
+            "driver `docker`: `cap_add CAP_SYS_ADMIN` is not allowed on this node; hint: set \
+             `allow_caps` in the agent's `plugin \"docker\"` block"
         );
         assert!(resolved(&["sys_admin"], &[], &["all"]).unwrap().contains(&"CAP_SYS_ADMIN".into()));
         assert!(resolved(&["all"], &[], &["net_admin"]).is_err());

@@ -1,4 +1,5 @@
-//! ◆ The `config` block of `exec` tasks: a program of the host in a root made of read-only host directories.
+//! Validates the `config` block of `exec` tasks, which run a host program in a root built from
+//! read-only host directories. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ const SCHEMA: Schema = Schema {
     unsupported: &[],
 };
 
-/// The host's directories a task sees. Nomad copies `/etc` and so on for each task; here nothing is copied.
+/// Host directories visible to a task. They are bind-mounted, whereas Nomad copies them for each
+/// task.
 pub(super) const HOST_DIRS: [&str; 9] =
     ["/bin", "/etc", "/lib", "/lib32", "/lib64", "/libx32", "/run/resolvconf", "/sbin", "/usr"];
 
@@ -32,14 +34,15 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
     for (key, switch) in [("pid_mode", Trait::HostPid), ("ipc_mode", Trait::HostIpc)] {
         match keys.text(key)?.as_deref() {
             None | Some("" | "private") => {}
-            // Nomad: the job decides. But through /proc a task would find the files and secrets of others.
+            // Nomad leaves this to the job, but through `/proc` the task could read other tasks'
+            // files and secrets.
             Some("host") if settings.allow_privileged => drop(traits.insert(switch)),
             Some("host") => {
                 let (what, setting) = (format!("{key} = \"host\""), "allow_privileged");
                 return Err(DriverError::NotAllowed { driver: DRIVER, what, setting });
             }
             Some(other) => {
-                return Err(keys.invalid(key, format!("`{other}` is none of private, host")));
+                return Err(keys.invalid(key, format!("invalid value `{other}`: expected `private` or `host`")));
             }
         }
     }
@@ -69,7 +72,7 @@ mod tests {
         assert!(plan(host.as_object().unwrap(), &open).is_ok());
         let of = |config: &Value| plan(config.as_object().unwrap(), &Settings::default());
         assert!(of(&host).unwrap_err().to_string().contains("`allow_privileged`"));
-        assert!(of(&json!({})).unwrap_err().to_string().contains("config needs `command`"));
+        assert!(of(&json!({})).unwrap_err().to_string().contains("missing required config key `command`"));
         assert!(of(&json!({"command": "x", "image": "y"})).is_err());
         assert!(of(&json!({"command": "x", "pid_mode": "task:y"})).is_err());
     }

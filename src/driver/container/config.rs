@@ -1,4 +1,5 @@
-//! ◆ The `config` block of `docker` and `container` tasks.
+//! Validates the `config` block of `docker` and `container` tasks.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::{DriverError, Settings};
 
 const DRIVER: &str = "docker";
 
-const NETWORK: &str = "addresses are the group's: use the `network` block";
+const NETWORK: &str = "addresses belong to the group; use the `network` block";
 
 const SCHEMA: Schema = Schema {
     driver: DRIVER,
@@ -67,32 +68,33 @@ const SCHEMA: Schema = Schema {
         "healthchecks",
         "container_exists_attempts",
         "platform",
-        // The agent collects the output, whatever it says; a warning at submission tells so.
+        // `logging` is ignored, with a warning at job submission. The agent always collects the
+        // output.
         "logging",
         "userns_mode",
     ],
     unsupported: &[
         ("advertise_ipv6_address", NETWORK),
-        ("cgroupns", "a container always has a cgroup namespace of its own"),
+        ("cgroupns", "containers always have their own cgroup namespace"),
         (
             "depends_on",
-            "what must have ended before is a task with `lifecycle { hook = \"prestart\" }`",
+            "run prerequisites as tasks with `lifecycle { hook = \"prestart\" }`",
         ),
         ("env_file", "use a `template` with `env = true` in the task"),
         ("environment", "use `env { … }` in the task"),
         ("healthcheck", "use `service { … check { … } }`"),
         ("ipv4_address", NETWORK),
         ("ipv6_address", NETWORK),
-        ("links", "names of tasks are services; use the `service` block"),
+        ("links", "tasks find each other through services; use the `service` block"),
         ("memory", "use `resources { memory = 256 }` in the task"),
         ("networks", NETWORK),
         ("restart", "use the `restart` block of the group or task"),
-        ("isolation", "it is for Windows"),
-        ("load", "load it with `stead image load`, or say `image = \"docker-archive:/path\"`"),
+        ("isolation", "it applies only to Windows"),
+        ("load", "use `stead image load`, or set `image = \"docker-archive:/path\"`"),
         ("mac_address", NETWORK),
-        ("network_aliases", "names of tasks are services; use the `service` block"),
-        ("storage_opt", "the size of a container's own files cannot be limited yet"),
-        ("volume_driver", "there are no Docker volumes; mount a path of the host"),
+        ("network_aliases", "tasks find each other through services; use the `service` block"),
+        ("storage_opt", "the size of a container's writable layer cannot be limited"),
+        ("volume_driver", "Docker volumes are not available; mount a host path instead"),
     ],
 };
 
@@ -103,7 +105,7 @@ const DEVICE: Schema = Schema {
     known: &["host_path", "container_path", "cgroup_permissions"],
     unsupported: &[],
 };
-/// Docker's own checks of an image have no effect here: Nomad's are the job's.
+/// Accepted and ignored. An image's `HEALTHCHECK` is never run; the job defines the checks.
 const HEALTHCHECKS: Schema = Schema { driver: DRIVER, known: &["disable"], unsupported: &[] };
 
 pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<Plan, DriverError> {
@@ -112,7 +114,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
     keys.natural("container_exists_attempts")?;
     if let Some(runtime) = keys.text("runtime")?.filter(|name| !name.is_empty() && name != "runc") {
         return Err(
-            keys.invalid("runtime", format!("`{runtime}` is not available, only the built-in one"))
+            keys.invalid("runtime", format!("runtime `{runtime}` is not available: only the built-in runtime is supported"))
         );
     }
     let entrypoint = keys.texts("entrypoint")?;
@@ -120,7 +122,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
         root: Root::Image,
         entrypoint: match entrypoint.as_slice() {
             [] => None,
-            // Docker: that is how the image's is taken away.
+            // As in Docker, `[""]` clears the image's entrypoint.
             [none] if none.is_empty() => Some(Vec::new()),
             _ => Some(entrypoint),
         },
@@ -154,7 +156,7 @@ pub(crate) fn plan(config: &Map<String, Value>, settings: &Settings) -> Result<P
             Network::Host => NetworkNeed::Host,
             Network::Nothing => NetworkNeed::Nothing,
         },
-        // Where those of `port_map` lead is settled when they are given.
+        // The target ports of `port_map` are resolved when ports are assigned.
         ports: keys
             .texts("ports")?
             .into_iter()
@@ -200,7 +202,7 @@ fn network(keys: &Keys<'_>) -> Result<Network, DriverError> {
         Some("host") => Ok(Network::Host),
         Some("none") => Ok(Network::Nothing),
         Some(other) => {
-            Err(keys.invalid("network_mode", format!("`{other}` is none of bridge, host, none")))
+            Err(keys.invalid("network_mode", format!("invalid value `{other}`: expected `bridge`, `host` or `none`")))
         }
     }
 }
@@ -226,7 +228,7 @@ fn traits(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<Trait>, Drive
             None | Some("" | "private" | "shareable") => {}
             Some("host") => drop(traits.insert(switch)),
             Some(other) => {
-                return Err(keys.invalid(key, format!("`{other}` is none of private, host")));
+                return Err(keys.invalid(key, format!("invalid value `{other}`: expected `private` or `host`")));
             }
         }
     }
@@ -234,8 +236,9 @@ fn traits(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<Trait>, Drive
     for option in &options {
         traits.extend(security_option(keys, option)?);
     }
-    // What an image gives its programs with file capabilities is lost without new privileges. Whoever adds capabilities, or asks for
-    // the host's network, where only those open low ports, counts on it.
+    // `no_new_privileges` disables the file capabilities of an image's binaries. Tasks rely on
+    // those when they add capabilities, or use the host network, where binding low ports needs a
+    // capability.
     let counts = !keys.texts("cap_add")?.is_empty() || network(keys)? == Network::Host;
     if counts && !options.iter().any(|option| option.starts_with("no-new-privileges")) {
         traits.insert(Trait::NewPrivileges);
@@ -243,9 +246,9 @@ fn traits(keys: &Keys<'_>, settings: &Settings) -> Result<BTreeSet<Trait>, Drive
     if let Some(mode) =
         keys.text("userns_mode")?.filter(|mode| !matches!(mode.as_str(), "" | "host"))
     {
-        return Err(keys.invalid("userns_mode", format!("`{mode}`: there is none but the host's")));
+        return Err(keys.invalid("userns_mode", format!("invalid value `{mode}`: only `host` is supported")));
     }
-    // Each of them opens the host, whatever the capabilities.
+    // Each of these exposes the host, regardless of capabilities.
     let asked = traits.iter().find_map(|switch| match switch {
         Trait::Privileged => Some("privileged"),
         Trait::HostPid => Some("pid_mode = \"host\""),
@@ -271,7 +274,7 @@ fn security_option(keys: &Keys<'_>, option: &str) -> Result<Option<Trait>, Drive
         ("no-new-privileges", "false") => Ok(Some(Trait::NewPrivileges)),
         ("seccomp", "unconfined") => Ok(Some(Trait::Unconfined)),
         ("seccomp", "builtin" | "default") => Ok(None),
-        // Without SELinux and AppArmor there is nothing to switch off.
+        // No SELinux or AppArmor profile is applied, so there is nothing to disable.
         ("label", "disable") | ("apparmor", "unconfined") => Ok(None),
         _ => Err(keys.invalid("security_opt", format!("`{option}` is not supported"))),
     }
@@ -290,7 +293,7 @@ fn bounds(keys: &Keys<'_>, settings: &Settings) -> Result<Bounds, DriverError> {
     let ceiling = settings.pids_limit.unwrap_or(DEFAULT_PIDS);
     let pids = match keys.integer("pids_limit")? {
         None | Some(0) => ceiling,
-        // Docker: -1 is no limit.
+        // As in Docker, -1 means unlimited.
         Some(-1) if settings.pids_limit.is_none() => u64::MAX,
         Some(wanted) => match u64::try_from(wanted) {
             Ok(wanted) if settings.pids_limit.is_none_or(|ceiling| wanted <= ceiling) => wanted,
@@ -312,7 +315,7 @@ fn bounds(keys: &Keys<'_>, settings: &Settings) -> Result<Bounds, DriverError> {
     })
 }
 
-/// `nofile = "1024:2048"` or one number for both.
+/// Parses `nofile = "1024:2048"` (soft and hard), or a single number for both.
 fn ulimits(keys: &Keys<'_>) -> Result<Vec<Ulimit>, DriverError> {
     const NAMES: [&str; 16] = [
         "as",
@@ -346,7 +349,8 @@ fn ulimits(keys: &Keys<'_>) -> Result<Vec<Ulimit>, DriverError> {
         .iter()
         .map(|(name, text)| {
             parse(name, text)
-                .ok_or_else(|| keys.invalid("ulimit", format!("`{name} = {text}` is not a limit")))
+                .ok_or_else(|| keys.invalid("ulimit", format!("invalid limit `{name} = {text}`: expected a known resource name and \
+                 `soft:hard` or one number")))
         })
         .collect()
 }
@@ -363,7 +367,7 @@ fn devices(keys: &Keys<'_>) -> Result<Vec<Device>, DriverError> {
         let permissions = block.text("cgroup_permissions")?.filter(|text| !text.is_empty());
         let permissions = permissions.unwrap_or_else(|| "rwm".to_owned());
         if permissions.chars().any(|c| !"rwm".contains(c)) {
-            return Err(block.invalid("cgroup_permissions", "must be made of r, w and m"));
+            return Err(block.invalid("cgroup_permissions", "must contain only `r`, `w` and `m`"));
         }
         devices.push(Device {
             host_path: host_path.into(),
@@ -374,7 +378,7 @@ fn devices(keys: &Keys<'_>) -> Result<Vec<Device>, DriverError> {
     Ok(devices)
 }
 
-/// `name:address` or `name=address`; the address may be `host-gateway`.
+/// Parses `name:address` or `name=address`. The address can be `host-gateway`.
 fn extra_hosts(keys: &Keys<'_>) -> Result<Vec<(String, String)>, DriverError> {
     keys.texts("extra_hosts")?
         .iter()
@@ -385,13 +389,13 @@ fn extra_hosts(keys: &Keys<'_>) -> Result<Vec<(String, String)>, DriverError> {
                 && !name.contains(char::is_whitespace)
                 && (address == HOST_GATEWAY || address.parse::<std::net::IpAddr>().is_ok());
             valid.then(|| (name.to_owned(), address.to_owned())).ok_or_else(|| {
-                keys.invalid("extra_hosts", format!("`{entry}` is not name:address"))
+                keys.invalid("extra_hosts", format!("invalid entry `{entry}`: expected `name:address`"))
             })
         })
         .collect()
 }
 
-/// Only what a namespace of the container's own holds.
+/// Accepts only sysctls that are namespaced.
 fn sysctl(keys: &Keys<'_>) -> Result<BTreeMap<String, String>, DriverError> {
     let own = |name: &str| {
         ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg"]
@@ -402,7 +406,7 @@ fn sysctl(keys: &Keys<'_>) -> Result<BTreeMap<String, String>, DriverError> {
     let pairs = keys.pairs("sysctl")?;
     match pairs.keys().find(|name| !own(name) || name.contains('/') || name.contains("..")) {
         Some(name) => {
-            Err(keys.invalid("sysctl", format!("`{name}` is the host's, not the container's")))
+            Err(keys.invalid("sysctl", format!("`{name}` is not namespaced and would change the host")))
         }
         None => Ok(pairs),
     }

@@ -1,16 +1,18 @@
-//! ◆ The texts of a container's /etc/hosts, /etc/resolv.conf and /etc/hostname.
+//! Generates the contents of a container's `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname`.
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::plan::{ContainerPlan, Dns};
 
-/// Docker: stands for the host's address as the container sees it.
+/// Docker's placeholder for the host's address as seen from the container.
 pub(super) const HOST_GATEWAY: &str = "host-gateway";
 
 const LOCALHOST: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n";
 
-/// The group's file, or the host's, or the least that works; with the job's `extra_hosts` after it.
+/// Appends the job's `extra_hosts` to `base` (the group's or the host's file), or to a minimal
+/// default.
 pub(super) fn hosts(
     base: Option<&str>,
     plan: &ContainerPlan,
@@ -23,10 +25,10 @@ pub(super) fn hosts(
     }
     let known = text.lines().any(|line| line.split_whitespace().any(|word| word == hostname));
     if !known {
-        // Writing to a String cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "127.0.1.1\t{hostname}");
     }
-    // What shares the host's network finds the host at home.
+    // With host networking, the host is reachable on loopback.
     let host = gateway.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)).to_string();
     for (name, address) in &plan.extra_hosts {
         let address = if address == HOST_GATEWAY { &host } else { address };
@@ -35,7 +37,7 @@ pub(super) fn hosts(
     text
 }
 
-/// The group's file, or the host's, unless the job says its own.
+/// Applies the job's DNS settings to `base` (the group's or the host's file).
 pub(super) fn resolv_conf(base: &str, dns: &Dns) -> String {
     if dns.is_empty() {
         return base.to_owned();
@@ -61,7 +63,8 @@ pub(super) fn resolv_conf(base: &str, dns: &Dns) -> String {
     text
 }
 
-/// The job's, or the group's, or the beginning of the allocation's id as Docker does with its ids.
+/// Returns the job's hostname, else the group's, else a prefix of the allocation ID, as Docker does
+/// with container IDs.
 pub(super) fn hostname(plan: &ContainerPlan, group: Option<&str>, alloc_id: &str) -> String {
     let short = || alloc_id.chars().filter(char::is_ascii_alphanumeric).take(12).collect();
     let given = plan.hostname.as_deref().or(group).filter(|name| !name.is_empty());

@@ -1,8 +1,8 @@
-//! ◇ The last steps of a process in the container before its program runs.
+//! The final steps of a container process before it executes the task's program.
 //!
-//! Here it gets its seccomp filter, ready made ([`super::filter`]); libcontainer 0.7 would give none to a process that
-//! joins the container later. And with `init`, the container's first process is this one, which runs the program as
-//! its child, passes signals on and reaps.
+//! The process loads the precompiled seccomp filter here, because libcontainer 0.7 does not apply
+//! one to processes that join the container later. With `init`, this process stays as PID 1, runs
+//! the program as its child, forwards signals and reaps orphans.
 
 use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
@@ -14,11 +14,11 @@ use super::entrypoint;
 
 #[derive(Clone, Default)]
 pub(super) struct Last {
-    /// This process stays and the program is its child.
+    /// Stays as PID 1 and runs the program as a child.
     pub init: bool,
-    /// A seccomp filter that libcontainer has not set.
+    /// Seccomp filter to load, if libcontainer has not applied one.
     pub filter: Option<Vec<u8>>,
-    /// Of the terminal, known to the program from its first moment. Columns and rows.
+    /// Terminal columns and rows, set before the program starts.
     pub size: Option<(u16, u16)>,
 }
 
@@ -29,7 +29,7 @@ impl Executor for Last {
         }
         if let Some(filter) = &self.filter {
             super::seccomp_bpf::load(filter).map_err(|error| {
-                ExecutorError::Other(format!("set its seccomp filter: {error}"))
+                ExecutorError::Other(format!("failed to load the seccomp filter: {error}"))
             })?;
         }
         if self.init { init(spec) } else { entrypoint::run(spec) }
@@ -43,18 +43,19 @@ impl Executor for Last {
 #[expect(unsafe_code, reason = "TIOCSWINSZ is an ioctl")]
 fn set_size(columns: u16, rows: u16) {
     let size = libc::winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
-    // SAFETY: the kernel reads one struct; a standard input that is no terminal refuses it.
+    // SAFETY: the kernel reads one struct. The call fails harmlessly if stdin is not a terminal.
     unsafe { libc::ioctl(0, libc::TIOCSWINSZ, &raw const size) };
 }
 
 #[expect(unsafe_code, reason = "fork(2)")]
 fn init(spec: &Spec) -> Result<(), ExecutorError> {
     let failed =
-        |errno: Errno| ExecutorError::Other(format!("become the container's init: {errno}"));
+        |errno: Errno| ExecutorError::Other(format!("failed to start the container's init: {errno}"));
     let mut before = SigSet::empty();
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::all()), Some(&mut before))
         .map_err(failed)?;
-    // SAFETY: this process has one thread, so the child may do all its parent may.
+    // SAFETY: this process is single-threaded, so the child is not limited to async-signal-safe
+    // calls.
     match unsafe { fork() }.map_err(failed)? {
         ForkResult::Child => {
             before.thread_set_mask().map_err(failed)?;
@@ -62,37 +63,42 @@ fn init(spec: &Spec) -> Result<(), ExecutorError> {
         }
         ForkResult::Parent { child } => {
             rename();
-            // What the runtime still had open is not for a process that stays.
-            // SAFETY: no object of this process uses a descriptor above 2 any more.
+            // A long-lived init must not hold the runtime's descriptors.
+            //
+            // SAFETY: nothing in this process uses a descriptor above 2 from here on.
             unsafe { libc::close_range(3, libc::c_uint::MAX, 0) };
             let code = serve(child);
-            // SAFETY: ends the process without running destructors of a runtime that is not in use.
+            // SAFETY: exits without running the destructors of the runtime, which is no longer in
+            // use.
             unsafe { libc::_exit(code) }
         }
     }
 }
 
-/// Is called `init` from now on. The arguments with which the runtime was started name places of the host.
-#[expect(unsafe_code, reason = "a process has no other way to change its own arguments")]
+/// Sets the process name and command line to `init`. The original arguments would reveal host
+/// paths.
+#[expect(unsafe_code, reason = "a process can change its command line only by overwriting it")]
 fn rename() {
-    // Costs nothing but a name.
+    // A failure is only cosmetic.
     let _ = nix::sys::prctl::set_name(c"init");
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let after = stat.rsplit_once(") ").map_or("", |(_, after)| after);
-    // `arg_start` and `arg_end` are the fields 48 and 49 of proc_pid_stat(5); the third comes after the name.
+    // `arg_start` and `arg_end` are fields 48 and 49 in proc_pid_stat(5). Field 3 is the first
+    // after the name.
     let mut places = after.split(' ').skip(45).filter_map(|field| field.parse::<usize>().ok());
     let (Some(start), Some(end)) = (places.next(), places.next()) else { return };
     if end <= start {
         return;
     }
     let arguments = std::ptr::with_exposed_provenance_mut::<u8>(start);
-    // SAFETY: the kernel put the arguments there when the program was started, nobody moved them, and no thread reads them now.
+    // SAFETY: the kernel placed the arguments in this range at exec, they have not moved, and no
+    // other thread exists to read them.
     let arguments = unsafe { std::slice::from_raw_parts_mut(arguments, end - start) };
     arguments.fill(0);
     arguments.iter_mut().zip(b"init").for_each(|(place, letter)| *place = *letter);
 }
 
-/// Passes signals on to the program and reaps orphans until the program ends.
+/// Forwards signals to the program and reaps orphans until the program exits.
 fn serve(program: Pid) -> i32 {
     loop {
         match next_signal() {
@@ -107,24 +113,24 @@ fn serve(program: Pid) -> i32 {
     }
 }
 
-#[expect(unsafe_code, reason = "nix knows no real-time signals")]
+#[expect(unsafe_code, reason = "nix does not support real-time signals")]
 fn next_signal() -> Option<i32> {
     let mut signal = 0;
-    // SAFETY: reads a set and writes a number.
+    // SAFETY: reads a valid signal set and writes one integer.
     let waited = unsafe { libc::sigwait(SigSet::all().as_ref(), &raw mut signal) };
     (waited == 0).then_some(signal)
 }
 
-#[expect(unsafe_code, reason = "nix knows no real-time signals")]
+#[expect(unsafe_code, reason = "nix does not support real-time signals")]
 fn pass_on(program: Pid, signal: i32) {
-    // SAFETY: takes two numbers. One that has ended needs no signal.
+    // SAFETY: takes only integers. The result is ignored because the program may have exited.
     unsafe { libc::kill(program.as_raw(), signal) };
 }
 
-/// Takes every dead child away. Returns how the program ended, if it has, as a shell says it.
+/// Reaps all zombie children. Returns the program's shell-style exit code if it has exited.
 #[expect(
     unsafe_code,
-    reason = "waitpid of nix refuses real-time signals, after it took the child away"
+    reason = "nix's waitpid reaps the child and then fails on real-time signals"
 )]
 fn reap(program: Pid) -> Option<i32> {
     loop {

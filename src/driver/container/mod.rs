@@ -1,21 +1,24 @@
-//! ◇ `container` (also `docker`) and `exec`: tasks with a root filesystem, namespaces and a posture of their own.
+//! The `container` (alias `docker`) and `exec` drivers: tasks with their own root filesystem and
+//! namespaces.
 //!
 //! ```text
-//! config.rs ◆, chroot.rs ◆   config map → ContainerPlan            (agent)
-//! rootfs.rs ◇                a private mount namespace, the root and the binds in it   (shim)
-//! spec.rs ◆                  plan, context, user → OCI spec; caps.rs ◆, seccomp.rs ◆
-//! filter.rs ◇                seccomp.rs → a program for the kernel (agent)
-//! runtime.rs ◇               libcontainer: create, start, exec     (shim)
+//! config.rs, chroot.rs   config map → ContainerPlan                  (agent, pure)
+//! seccomp_bpf.rs         seccomp.rs rules → BPF program              (agent)
+//! rootfs.rs              private mount namespace, root, bind mounts  (shim)
+//! spec.rs                plan, context, user → OCI spec              (shim, pure)
+//! runtime.rs             libcontainer: create, start, exec           (shim)
 //! ```
 //!
-//! Everything is mounted in the shim's own mount namespace: the host never sees a container's mounts, and they
-//! are gone with the last process of shim and task, however those end. The image's layers are overlaid, never
-//! copied; what the task writes goes to `upper` in its state directory and is removed with it.
+//! All mounts are made in the shim's own mount namespace. The host never sees them, and they
+//! disappear with the last process of the shim and the task, however those exit. Image layers are
+//! overlaid, never copied. The task's writes go to `upper` in its state directory and are removed
+//! with it.
 //!
-//! Posture: Docker's capabilities, seccomp profile, masked and read-only paths, and `no_new_privileges`, which
-//! Docker leaves off (`security_opt = ["no-new-privileges=false"]` does too). Devices are allowed by list: on
-//! cgroup v1 by its controller, on v2 by a BPF program. Where the kernel has no such programs, a container has no
-//! `CAP_MKNOD` and its root is mounted `nodev`, so the nodes it is given are all it has.
+//! The security defaults are Docker's capabilities, seccomp profile, and masked and read-only
+//! paths. Unlike Docker, `no_new_privileges` is also set unless `security_opt =
+//! ["no-new-privileges=false"]` is given. Devices are allow-listed by the device controller on
+//! cgroup v1 and by a BPF program on v2. If the kernel lacks cgroup BPF, the container loses
+//! `CAP_MKNOD` and its root is mounted `nodev`, so it can use only the nodes it was given.
 
 mod caps;
 pub(crate) mod chroot;
@@ -37,7 +40,7 @@ use std::collections::BTreeMap;
 use super::Fingerprint;
 use super::cgroup::Layout;
 
-/// What both isolated drivers need of the node.
+/// Fingerprints the host requirements that `container` and `exec` share.
 pub(crate) fn fingerprint(name: &str) -> Fingerprint {
     let missing = missing();
     let mut attributes = BTreeMap::new();
@@ -56,14 +59,14 @@ pub(crate) fn fingerprint(name: &str) -> Fingerprint {
     }
 }
 
-/// The first thing that keeps containers from running here.
+/// Returns the first unmet requirement for running containers.
 fn missing() -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
-        return Some("the agent does not run as root".to_owned());
+        return Some("the agent is not running as root".to_owned());
     }
     for namespace in ["pid", "mnt", "ipc", "uts", "net"] {
         if !std::path::Path::new("/proc/self/ns").join(namespace).exists() {
-            return Some(format!("the kernel has no {namespace} namespaces"));
+            return Some(format!("the kernel does not support {namespace} namespaces"));
         }
     }
     let release = nix::sys::utsname::uname().ok().map(|name| name.release().to_owned());
@@ -74,12 +77,12 @@ fn missing() -> Option<String> {
         return Some("containers need Linux 5.12 or newer".to_owned());
     }
     if let Err(error) = rootfs::probe_overlay() {
-        return Some(format!("the kernel has no overlayfs: {error}"));
+        return Some(format!("the kernel does not support overlayfs: {error}"));
     }
     Layout::detect().err().map(|error| error.to_string())
 }
 
-/// The first two numbers of a kernel release.
+/// Parses the major and minor version of a kernel release.
 fn version_of(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))

@@ -1,4 +1,4 @@
-//! ◆ `volumes` and `mount` of the docker config: whose content may be shown where.
+//! Validates the `volumes` and `mount` keys of a docker config. Pure: no I/O, clock or randomness.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -11,14 +11,16 @@ const DRIVER: &str = "docker";
 const MOUNT: Schema = Schema {
     driver: DRIVER,
     known: &["type", "target", "source", "readonly", "bind_options", "tmpfs_options"],
-    unsupported: &[("volume_options", "there are no Docker volumes; use type `bind`")],
+    unsupported: &[("volume_options", "Docker volumes are not available; use type `bind`")],
 };
 const BIND: Schema = Schema { driver: DRIVER, known: &["propagation"], unsupported: &[] };
 const TMPFS: Schema = Schema { driver: DRIVER, known: &["size", "mode"], unsupported: &[] };
 
-const SHARED: &str = "what a container mounts does not reach the host; mount it on the host, and let the container follow with `rslave`";
+const SHARED: &str = "shared propagation is not supported; mount on the host and use `rslave` to propagate it into \
+ the container";
 
-/// All mounts of a config. `host_paths` is whether the node's owner allows paths outside the allocation.
+/// Returns all mounts in a config. `host_paths` controls whether sources outside the allocation are
+/// allowed.
 pub(super) fn planned(
     keys: &Keys<'_>,
     host_paths: HostPaths,
@@ -35,14 +37,14 @@ pub(super) fn planned(
     Ok(mounts)
 }
 
-/// Whether a container may be shown paths outside its allocation.
+/// Whether a container can mount paths outside its allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HostPaths {
     Allowed,
     Refused,
 }
 
-/// `source:target[:option,…]`
+/// Parses `source:target[:option,…]`.
 fn volume_of(keys: &Keys<'_>, volume: &str, host: HostPaths) -> Result<PlannedMount, DriverError> {
     let bad = |why: &str| keys.invalid("volumes", format!("`{volume}`: {why}"));
     let mut parts = volume.splitn(3, ':');
@@ -59,7 +61,8 @@ fn volume_of(keys: &Keys<'_>, volume: &str, host: HostPaths) -> Result<PlannedMo
     for option in parts.next().unwrap_or_default().split(',').filter(|option| !option.is_empty()) {
         match option {
             "ro" => mount.read_only = true,
-            // z, Z: labels of SELinux; nocopy: of Docker volumes. Without them there is nothing to do.
+            // These apply only to SELinux labels, Docker volumes or Docker Desktop, so they have no
+            // effect here.
             "rw" | "z" | "Z" | "nocopy" | "delegated" | "cached" | "consistent" => {}
             other => mount.reach = reach_of(other).map_err(bad)?,
         }
@@ -79,7 +82,7 @@ fn mount_of(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, DriverErr
         reach: Reach::Alone,
         missing: Missing::Refused,
     };
-    // Nomad: a mount without a type is a Docker volume.
+    // In Nomad, a mount without a type is a Docker volume.
     match block.text("type")?.as_deref() {
         Some("bind") => {
             let source = block.required("source")?;
@@ -103,23 +106,24 @@ fn mount_of(block: &Keys<'_>, host: HostPaths) -> Result<PlannedMount, DriverErr
             return Err(DriverError::Unsupported {
                 driver: DRIVER,
                 key: "mount.type".to_owned(),
-                why: "there are no Docker volumes; say `type = \"bind\"` with a path of the host (Docker kept its own in /var/lib/docker/volumes/<name>/_data)",
+                why: "Docker volumes are not available; use `type = \"bind\"` with a host path \
+                 (Docker stores volume data in /var/lib/docker/volumes/<name>/_data)",
             });
         }
         Some(other) => {
-            return Err(block.invalid("type", format!("`{other}` is none of bind, tmpfs")));
+            return Err(block.invalid("type", format!("invalid value `{other}`: expected `bind` or `tmpfs`")));
         }
     }
     Ok(mount)
 }
 
-/// What a kind of propagation comes to: see `mount_namespaces(7)`.
+/// Parses a propagation mode. See `mount_namespaces(7)`.
 fn reach_of(propagation: &str) -> Result<Reach, &'static str> {
     match propagation {
         "private" | "rprivate" => Ok(Reach::Alone),
         "slave" | "rslave" => Ok(Reach::Follows),
         "shared" | "rshared" => Err(SHARED),
-        _ => Err("it is no option of a mount; there are ro, rw, rprivate and rslave"),
+        _ => Err("invalid mount option: expected `ro`, `rw`, `rprivate` or `rslave`"),
     }
 }
 
@@ -136,12 +140,13 @@ impl Refused {
                 what: format!("mount of host path {source}"),
                 setting: "volumes { enabled = true }",
             },
-            Self::LeadsOut => keys.invalid(key, format!("`{source}` leads out of the allocation")),
+            Self::LeadsOut => keys.invalid(key, format!("`{source}` escapes the allocation directory")),
         }
     }
 }
 
-/// Nomad: a relative source is below the task's directory, and may go over to the shared one.
+/// As in Nomad, a relative source is resolved from the task directory and can reach the shared
+/// `../alloc` directory.
 fn source_of(text: &str, host: HostPaths) -> Result<Source, Refused> {
     let path = Path::new(text);
     if path.is_absolute() {
@@ -167,7 +172,7 @@ fn source_of(text: &str, host: HostPaths) -> Result<Source, Refused> {
     }
 }
 
-/// Absolute and without `..`.
+/// Accepts an absolute path, other than `/`, that has no `..` components.
 fn target_of(text: &str) -> Option<PathBuf> {
     let path = Path::new(text);
     let plain = path.components().all(|part| !matches!(part, Component::ParentDir));
@@ -197,7 +202,7 @@ mod tests {
         assert_eq!(mounts[2].source, Source::Task("b".into()));
         for outside in ["../x:/x", "../../alloc:/x", "a/../../b:/x"] {
             let error = plan(&json!({"volumes": [outside]}), HostPaths::Allowed).unwrap_err();
-            assert!(error.to_string().contains("leads out of the allocation"), "{error}");
+            assert!(error.to_string().contains("escapes the allocation directory"), "{error}");
         }
     }
 

@@ -1,4 +1,5 @@
-//! ◆ A validated container config: plain data from the agent to the shim.
+//! Validated container config, passed from the agent to the shim in `task.json`.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -7,66 +8,66 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::Device;
 
-/// What the root of the container is made of.
+/// Source of the container's root filesystem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Root {
-    /// The layers of [`crate::driver::ImageRoot`].
+    /// The layers of the task's image.
     Image,
-    /// Read-only binds of the host's system directories.
+    /// Read-only bind mounts of the host's system directories.
     Host,
 }
 
-/// Where a container's network is.
+/// The container's network namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Network {
-    /// The group's namespace, or the host's when the group has none.
+    /// The group's namespace, or the host's if the group has none.
     Group,
     Host,
-    /// A new one with nothing in it.
+    /// A new, empty namespace.
     Nothing,
 }
 
-/// A switch that is off unless the config turns it on.
+/// A boolean container option. All are off by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Trait {
     Privileged,
     ReadonlyRootfs,
     /// No seccomp filter.
     Unconfined,
-    /// Setuid and file capabilities work.
+    /// `no_new_privileges` is not set, so setuid bits and file capabilities take effect.
     NewPrivileges,
     Tty,
-    /// Standard input stays open.
+    /// Keeps stdin open.
     Interactive,
-    /// A process of ours is the first in the container and reaps.
+    /// Runs a built-in init as PID 1 to reap orphans.
     Init,
     CpuHardLimit,
     HostPid,
     HostIpc,
     HostUts,
-    /// It may be given disks and the machine's memory: whoever has them has the host.
+    /// Allows devices that give control of the host, such as disks and `/dev/mem`.
     RawDevices,
 }
 
-/// When a container's process is given its seccomp filter.
+/// When the seccomp filter is applied to the container process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Confinement {
-    /// Never.
+    /// No filter.
     None,
-    /// By libcontainer, while it still has the capabilities for it: it may gain privileges later.
+    /// By libcontainer, before it drops capabilities. Required when `no_new_privileges` is not set.
     Early,
-    /// By us, as the last thing before its program runs.
+    /// By the executor, immediately before exec.
     Late,
 }
 
-/// Where a mount's content is.
+/// Source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Source {
-    /// An absolute path of the host, which its owner allowed.
+    /// An absolute host path. Requires `volumes { enabled = true }`.
     Host(PathBuf),
-    /// Below the task's directory; must not lead out of it.
+    /// Relative to the task directory, which it must not escape.
     Task(PathBuf),
-    /// Below the directory the group's tasks share; must not lead out of it.
+    /// Relative to the group's shared directory, which it must not escape.
     Shared(PathBuf),
     Tmpfs {
         size: Option<u64>,
@@ -74,7 +75,7 @@ pub(crate) enum Source {
     },
 }
 
-/// A mount the config asks for.
+/// A mount requested by the config.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PlannedMount {
     pub source: Source,
@@ -82,39 +83,39 @@ pub(crate) struct PlannedMount {
     pub read_only: bool,
     #[serde(default)]
     pub reach: Reach,
-    /// Docker: `volumes` makes a missing source, `mount` does not.
+    /// As in Docker, `volumes` creates a missing source and `mount` does not.
     pub missing: Missing,
 }
 
-/// Whether a mount shows what the host mounts below its source later.
+/// Whether later host mounts under the source appear in the container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reach {
-    /// It does not: `rprivate`.
+    /// `rprivate`: they do not.
     #[default]
     Alone,
-    /// It does: `rslave`.
+    /// `rslave`: they do.
     Follows,
 }
 
-/// What becomes of a mount whose source is not there.
+/// Action when a mount's source does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Missing {
-    /// It is made, as a directory.
+    /// Creates it as a directory.
     Made,
-    /// The task does not start.
+    /// Fails the task start.
     Refused,
 }
 
-/// A limit of setrlimit(2).
+/// A setrlimit(2) limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ulimit {
-    /// `RLIMIT_NOFILE` …
+    /// Resource name, such as `RLIMIT_NOFILE`.
     pub name: String,
     pub soft: u64,
     pub hard: u64,
 }
 
-/// Lines of the container's resolv.conf, instead of the group's.
+/// Overrides for the container's `resolv.conf`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Dns {
     pub servers: Vec<String>,
@@ -128,13 +129,13 @@ impl Dns {
     }
 }
 
-/// Resources beyond the jobspec's block.
+/// Limits set in the driver config, in addition to the `resources` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bounds {
     pub pids: Option<u64>,
-    /// Bytes; the block's memory is then the reservation.
+    /// Hard memory limit in bytes. The `resources` memory then becomes the reservation.
     pub memory: Option<u64>,
-    /// Microseconds.
+    /// CFS period, in microseconds.
     pub cpu_period: Option<u64>,
     pub cores: Option<String>,
     pub shm_size: Option<u64>,
@@ -157,7 +158,7 @@ pub(crate) struct ContainerPlan {
     pub mounts: Vec<PlannedMount>,
     pub devices: Vec<Device>,
     pub group_add: Vec<String>,
-    /// Name and address.
+    /// Hostname and address pairs.
     pub extra_hosts: Vec<(String, String)>,
     pub dns: Dns,
     pub sysctl: BTreeMap<String, String>,
@@ -179,7 +180,7 @@ impl ContainerPlan {
         }
     }
 
-    /// As `exec` has it: nothing but a root.
+    /// Returns a plan with the given root and defaults for everything else.
     pub(super) fn bare(root: Root) -> Self {
         Self {
             root,

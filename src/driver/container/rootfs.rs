@@ -1,7 +1,7 @@
-//! ◇ A container's root, in a mount namespace of the shim's own.
+//! Assembles a container's root filesystem in the shim's private mount namespace.
 //!
-//! Paths that a task can write are opened with openat2 below their directory and mounted from the descriptor, so
-//! a link that a task puts there cannot make root mount something else.
+//! Paths that a task can write to are opened with openat2 beneath their base directory and mounted
+//! from the descriptor. A symlink planted by a task therefore cannot redirect a mount.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -18,8 +18,8 @@ use stead_sys::fs::{Resolve, make_dirs, open_beneath, open_found, open_in_root};
 
 use super::plan::{Missing, Reach};
 
-/// Mounts made from here on are seen by nobody else and vanish with the last process that sees them.
-/// The host's own changes still come in.
+/// Enters a new mount namespace. Its mounts are invisible to the host and disappear with its last
+/// process. Host mounts still propagate in.
 pub(super) fn leave_the_hosts_mounts() -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     let none = None::<&str>;
@@ -27,7 +27,7 @@ pub(super) fn leave_the_hosts_mounts() -> io::Result<()> {
     Ok(())
 }
 
-/// Lays the layers over each other at `root`, with what is written going to `upper`. The lowest layer first.
+/// Mounts `layers` (base layer first) as an overlay at `root`, with writes going to `upper`.
 pub(super) fn overlay(
     layers: &[PathBuf],
     upper: &Path,
@@ -39,13 +39,13 @@ pub(super) fn overlay(
     if opened.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the image has no layers"));
     }
-    // Options must fit one page: descriptors are shorter than paths, and need no quoting.
+    // Mount options must fit in one page. Descriptor paths are short and need no escaping.
     let name = |fd: &OwnedFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
     let lower: Vec<String> = opened.iter().rev().map(name).collect();
     let (upper, work) = (directory(upper)?, directory(work)?);
     let options =
         format!("lowerdir={},upperdir={},workdir={}", lower.join(":"), name(&upper), name(&work));
-    // What a container writes into its root is not kept over a crash: no need to flush it (Linux 5.10).
+    // The writable layer need not survive a crash, so skip syncing it. `volatile` needs Linux 5.10.
     let volatile = format!("{options},volatile");
     let attempt =
         |options: &str| mount(Some("overlay"), root, Some("overlay"), flags, Some(options));
@@ -56,16 +56,16 @@ pub(super) fn overlay(
     Ok(())
 }
 
-/// Whether the kernel has overlayfs; loads its module if it is one.
+/// Checks that the kernel supports overlayfs, loading the module if necessary.
 #[expect(unsafe_code, reason = "fsopen(2) has no safe wrapper")]
 pub(super) fn probe_overlay() -> io::Result<()> {
-    // SAFETY: reads a C string, returns a descriptor or -1.
+    // SAFETY: reads a C string and returns a descriptor or -1.
     let fd = unsafe { libc::syscall(libc::SYS_fsopen, c"overlay".as_ptr(), libc::FSOPEN_CLOEXEC) };
     let fd = i32::try_from(fd).map_err(io::Error::other)?;
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel just made it for us; closing it is all that is done with it.
+    // SAFETY: the descriptor was just created and has no other owner.
     drop(unsafe { OwnedFd::from_raw_fd(fd) });
     Ok(())
 }
@@ -77,7 +77,8 @@ fn directory(path: &Path) -> io::Result<OwnedFd> {
     })
 }
 
-/// An empty root with the host's system directories in it, read-only; links stay links.
+/// Builds a tmpfs root with read-only bind mounts of the host's `dirs`. Symlinks are copied as
+/// symlinks.
 pub(super) fn host_root(root: &Path, dirs: &[&str]) -> io::Result<()> {
     let options = "mode=755,size=4m";
     mount(
@@ -106,19 +107,21 @@ pub(super) fn host_root(root: &Path, dirs: &[&str]) -> io::Result<()> {
     fs::set_permissions(root.join("tmp"), std::os::unix::fs::PermissionsExt::from_mode(0o1777))
 }
 
-/// Whether a bind may be written through.
+/// Access mode of a bind mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     ReadWrite,
     ReadOnly,
 }
 
-/// Covers `dir` with room in memory for the places of [`stage`], which then go with the shim and cost the disk nothing.
+/// Mounts a tmpfs on `dir` for the mount points of [`stage`], so that they cause no disk I/O and
+/// disappear with the shim.
 pub(super) fn make_stage(dir: &Path) -> io::Result<()> {
     Ok(mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), Some("mode=755,size=4k"))?)
 }
 
-/// A place in the state directory where the opened source is mounted, for libcontainer to bind from.
+/// Mounts the opened `source` at a staging path in the state directory, for libcontainer to bind
+/// from.
 pub(super) fn stage(
     source: &OwnedFd,
     place: &Path,
@@ -136,13 +139,13 @@ pub(super) fn stage(
     }
     let tree = clone_tree(source.as_fd())?;
     let read_only = if access == Access::ReadOnly { libc::MOUNT_ATTR_RDONLY } else { 0 };
-    // A clone of what is ours in this namespace hears of the host's changes until it is told not to.
+    // The clone inherits slave propagation from this namespace unless it is made private.
     let propagation = if reach == Reach::Alone { libc::MS_PRIVATE } else { 0 };
     set_attributes(&tree, read_only, propagation)?;
     attach(&tree, place)
 }
 
-/// Opens a source below `base`, which a task can write.
+/// Opens a mount source beneath `base`, a directory that tasks can write to.
 pub(super) fn open_source(base: &Path, path: &Path, missing: Missing) -> io::Result<OwnedFd> {
     let base = directory(base)?;
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
@@ -156,12 +159,12 @@ pub(super) fn open_source(base: &Path, path: &Path, missing: Missing) -> io::Res
     }
 }
 
-/// Opens a source that the node's owner allowed, or that no task can replace.
+/// Opens a trusted mount source: one that the operator allowed, or that no task can replace.
 pub(super) fn open_host_source(path: &Path, missing: Missing) -> io::Result<OwnedFd> {
     if missing == Missing::Made && !path.exists() {
         if path.extension().is_some_and(|end| end == "sock") {
-            // A directory in its place would keep the program away that is to listen there.
-            let text = "nobody listens there; there is no Docker behind these containers";
+            // Creating a directory here would stop the socket's server from binding later.
+            let text = "the socket does not exist; stead runs containers without a Docker daemon";
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
         fs::create_dir_all(path)?;
@@ -169,7 +172,8 @@ pub(super) fn open_host_source(path: &Path, missing: Missing) -> io::Result<Owne
     Ok(open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?)
 }
 
-/// A small text file of the root, such as /etc/passwd; empty when there is none. The root may be hostile.
+/// Reads up to 4 MiB of a file such as `/etc/passwd` from an untrusted root. Returns an empty
+/// string if it is missing.
 pub(super) fn read_in_root(root: &Path, path: &str) -> io::Result<String> {
     const LIMIT: u64 = 4 << 20;
     let found = match open_in_root(directory(root)?, Path::new(path), OFlag::O_PATH, Mode::empty())
@@ -183,13 +187,13 @@ pub(super) fn read_in_root(root: &Path, path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// What the root has at that place, if anything.
+/// Returns the file type of `path` inside `root`, if it exists.
 pub(super) fn kind(root: &Path, path: &Path) -> Option<fs::FileType> {
     let opened = open_in_root(directory(root).ok()?, path, OFlag::O_PATH, Mode::empty()).ok()?;
     Some(File::from(opened).metadata().ok()?.file_type())
 }
 
-/// Removes a link of that name from the root's /etc if it leads nowhere: nothing can be mounted on it.
+/// Removes `/etc/<name>` from the root if it is a dangling symlink, which cannot be a mount point.
 pub(super) fn unlink_dangling(root: &Path, name: &str) -> io::Result<()> {
     let etc = Path::new("etc");
     if kind(root, &etc.join(name)).is_some() {
@@ -202,15 +206,16 @@ pub(super) fn unlink_dangling(root: &Path, name: &str) -> io::Result<()> {
     }
 }
 
-/// What a mount covers.
+/// Type of a mount point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     Directory,
     File,
 }
 
-/// Makes what a link on the way to `target` leads to, where the root lacks it; nothing when there is no link on the way. Docker: so
-/// `/etc/localtime` can be mounted into an image without time zones.
+/// Creates the missing destination of a symlink on the path to `target`. Does nothing if the path
+/// has no symlink. As in Docker, this lets `/etc/localtime` be mounted into an image without time
+/// zone data.
 pub(super) fn make_linked(root: &Path, target: &Path, shape: Shape) -> io::Result<()> {
     let root = directory(root)?;
     let end = follow(root.as_fd(), target)?;
@@ -225,15 +230,15 @@ pub(super) fn make_linked(root: &Path, target: &Path, shape: Shape) -> io::Resul
             open_in_root(&root, &end, flags, Mode::from_bits_truncate(0o644))?;
         }
     }
-    // The kernel does not come back out of a directory that is not there.
+    // Verify the result: the kernel cannot resolve `..` through a missing directory.
     open_in_root(&root, target, OFlag::O_PATH, Mode::empty()).map(drop)
 }
 
-/// `path` without links, as if `root` were `/`. What it leads to need not exist.
+/// Resolves the symlinks in `path` as if `root` were `/`. The result need not exist.
 fn follow(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
-    /// As the kernel's `MAXSYMLINKS`.
+    /// The kernel's `MAXSYMLINKS`.
     const MOST_LINKS: usize = 40;
-    /// As its `PATH_MAX`.
+    /// The kernel's `PATH_MAX`.
     const LONGEST: usize = 4096;
     let (mut done, mut left, mut links) = (PathBuf::from("/"), path.to_owned(), 0);
     loop {
@@ -265,17 +270,17 @@ fn follow(root: BorrowedFd<'_>, path: &Path) -> io::Result<PathBuf> {
 fn clone_tree(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     let at = libc::c_uint::try_from(libc::AT_EMPTY_PATH | libc::AT_RECURSIVE).unwrap_or(0);
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | at;
-    // SAFETY: reads a C string, returns a descriptor or -1.
+    // SAFETY: reads a C string and returns a descriptor or -1.
     let fd = unsafe { libc::syscall(libc::SYS_open_tree, source.as_raw_fd(), c"".as_ptr(), flags) };
     let fd = i32::try_from(fd).map_err(io::Error::other)?;
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel just made it for us.
+    // SAFETY: the descriptor was just created and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// The whole tree, with what is mounted in it.
+/// Sets mount attributes recursively.
 #[expect(unsafe_code, reason = "mount_setattr(2) has no safe wrapper")]
 fn set_attributes(tree: &OwnedFd, attr_set: u64, propagation: u64) -> io::Result<()> {
     let attributes = libc::mount_attr { attr_set, attr_clr: 0, propagation, userns_fd: 0 };

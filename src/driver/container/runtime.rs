@@ -1,8 +1,9 @@
-//! ◇ libcontainer: create and start a container, run another process in it. Only ever called in a process with
-//! one thread.
+//! Calls libcontainer to start a container or run an additional process in it. Must be called from
+//! a single-threaded process.
 //!
-//! Its state is in `oci/` of the task's state directory, the bundle's config.json in `memory/`. It is not asked to
-//! delete: cgroup and directory are ours to remove, mounts go with the processes.
+//! libcontainer's state is in `oci/` under the task's state directory, and the bundle's
+//! `config.json` is in `memory/`. Its `delete` is never called: the driver removes the cgroup and
+//! the directory, and the mounts disappear with the processes.
 
 use std::error::Error;
 use std::fs;
@@ -22,38 +23,40 @@ use super::plan::{Confinement, ContainerPlan, Trait};
 use crate::error::told;
 use crate::shim::state_files::{MEMORY, write_private};
 
-/// What libcontainer puts before the words of [`Last`] when that refuses to go on, and after them when the rest could
-/// not be removed while it was still dying. That is ours to remove.
+/// Text that libcontainer puts before an executor error, and after it when its cleanup fails
+/// because the process is still exiting. The driver does that cleanup itself.
 const REFUSED: &str = "error in executing process : ";
 const REMOVED: &str = ". error during cleanup: ";
 
-/// libcontainer's error on one line; what [`Last`] said is told as it said it.
+/// Formats a libcontainer error on one line. An executor error is returned without libcontainer's
+/// wrapping.
 fn plain(error: &(dyn Error + 'static)) -> String {
     let text = told(error);
     let text = text.split_once(REMOVED).map_or(text.as_str(), |(why, _)| why);
     text.split_once(REFUSED).map_or(text, |(_, why)| why).to_owned()
 }
 
-/// libcontainer names no setting of the kernel that it could not open or write.
+/// Adds the configured sysctls to the error, because libcontainer does not name the one that
+/// failed.
 fn with_sysctls(why: String, plan: &ContainerPlan) -> String {
     if plan.sysctl.is_empty() || !(why.contains("procfs") || why.contains("sysctl")) {
         return why;
     }
     let all: Vec<_> = plan.sysctl.iter().map(|(name, value)| format!("{name} = {value}")).collect();
     format!(
-        "`sysctl`: the kernel does not take one of these in a container: {}: {why}",
+        "`sysctl`: the kernel rejected one of these settings in the container: {}: {why}",
         all.join(", ")
     )
 }
 
-/// Unique within its own root path, of which each task has one.
+/// Container ID. It can be constant because each task has its own libcontainer root.
 const ID: &str = "task";
-/// What libcontainer knows of the container, in a directory of its id below the root path.
+/// libcontainer's state file, in `<root>/<id>/`.
 const STATE: &str = "state.json";
-/// The container's seccomp filter, which the agent put there.
+/// The compiled seccomp filter, written by the agent.
 pub(crate) const FILTER: &str = "filter.bpf";
 
-/// What a process in the container reads and writes.
+/// Standard streams of a container process.
 #[derive(Debug)]
 pub(crate) enum Stdio {
     Files {
@@ -61,15 +64,15 @@ pub(crate) enum Stdio {
         stdout: OwnedFd,
         stderr: OwnedFd,
     },
-    /// Columns and rows, when they are known.
+    /// A terminal, with its columns and rows if known.
     Terminal(Option<(u16, u16)>),
 }
 
-/// A process in the container, a child of the caller.
+/// A started container process. It is a child of the caller.
 #[derive(Debug)]
 pub(crate) struct Started {
     pub pid: i32,
-    /// The master's side, for [`Stdio::Terminal`].
+    /// The PTY master, for [`Stdio::Terminal`].
     pub terminal: Option<OwnedFd>,
 }
 
@@ -94,21 +97,21 @@ fn builder(
         Stdio::Terminal(_) => {
             let name = format!("console-{}.sock", std::process::id());
             let listener = fs::File::open(dir).and_then(|dir| listen_in(&dir, &name));
-            let listener = listener.map_err(|error| format!("open a console: {error}"))?;
+            let listener = listener.map_err(|error| format!("failed to create the console socket: {error}"))?;
             Ok((builder.with_console_socket(Some(dir.join(name))), Some(listener)))
         }
     }
 }
 
-/// The terminal that the container's process sent through the console socket.
+/// Receives the PTY master that the container process sends over the console socket.
 fn terminal(dir: &Path, listener: Option<UnixListener>) -> Result<Option<OwnedFd>, String> {
     let Some(listener) = listener else { return Ok(None) };
-    let received = receive(&listener).map_err(|error| format!("receive its terminal: {error}"));
+    let received = receive(&listener).map_err(|error| format!("failed to receive the terminal: {error}"));
     drop(fs::remove_file(dir.join(format!("console-{}.sock", std::process::id()))));
     received.map(Some)
 }
 
-#[expect(unsafe_code, reason = "a descriptor that came in a message is owned by nobody yet")]
+#[expect(unsafe_code, reason = "takes ownership of a descriptor received with SCM_RIGHTS")]
 fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {
     let (stream, _) = listener.accept()?;
     let mut text = [0; 4096];
@@ -120,14 +123,15 @@ fn receive(listener: &UnixListener) -> io::Result<OwnedFd> {
         if let ControlMessageOwned::ScmRights(fds) = control
             && let Some(fd) = fds.first()
         {
-            // SAFETY: the kernel made it for this process with this message.
+            // SAFETY: the kernel created the descriptor for this message, and it has no other
+            // owner.
             return Ok(unsafe { OwnedFd::from_raw_fd(*fd) });
         }
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "no descriptor came"))
+    Err(io::Error::new(io::ErrorKind::InvalidData, "the message carried no descriptor"))
 }
 
-/// Creates and starts the container of the bundle in `dir`.
+/// Creates and starts the container from the bundle in `dir`.
 pub(crate) fn start(dir: &Path, plan: &ContainerPlan, stdio: Stdio) -> Result<Started, String> {
     let filter = match plan.confinement() {
         Confinement::None | Confinement::Early => None,
@@ -147,12 +151,13 @@ pub(crate) fn start(dir: &Path, plan: &ContainerPlan, stdio: Stdio) -> Result<St
     Ok(Started { pid, terminal })
 }
 
-/// The container's filter. Without it nothing is run.
+/// Reads the container's seccomp filter. A missing filter is an error, so the process never runs
+/// unconfined.
 fn filter(dir: &Path) -> Result<Vec<u8>, String> {
-    fs::read(dir.join(FILTER)).map_err(|error| format!("read its seccomp filter: {error}"))
+    fs::read(dir.join(FILTER)).map_err(|error| format!("failed to read the seccomp filter: {error}"))
 }
 
-/// Runs `args` in the container of `dir`, as its own process is run, with `env` added.
+/// Runs `args` in the container of `dir`, with the main process's settings plus `env`.
 pub(crate) fn exec(
     dir: &Path,
     plan: &ContainerPlan,
@@ -160,7 +165,7 @@ pub(crate) fn exec(
     env: impl Iterator<Item = (String, String)>,
     stdio: Stdio,
 ) -> Result<Started, String> {
-    let failed = |error: io::Error| format!("prepare its process: {error}");
+    let failed = |error: io::Error| format!("failed to prepare the exec process: {error}");
     let memory = dir.join(MEMORY);
     let bytes = fs::read(memory.join("config.json")).map_err(failed)?;
     let config: Value =
@@ -175,11 +180,12 @@ pub(crate) fn exec(
     let last = Last { init: false, filter, size };
     let mut described = process_of(&config, args, env, matches!(stdio, Stdio::Terminal(_)));
     if is_confined {
-        // Without it, setting the filter needs a capability that is gone by then.
+        // Otherwise loading the filter needs `CAP_SYS_ADMIN`, which has been dropped by then.
         described["noNewPrivileges"] = json!(true);
     }
     write_private(&process, described.to_string().as_bytes()).map_err(failed)?;
-    // libcontainer leaves a socket there with each command; a check that runs for months would leave millions.
+    // Use a temporary root. libcontainer leaves a socket behind for each command, and a script
+    // check would accumulate millions.
     let root = dir.join(format!("exec-{}", std::process::id()));
     let copied = fs::create_dir_all(root.join(ID))
         .and_then(|()| fs::copy(dir.join("oci").join(ID).join(STATE), root.join(ID).join(STATE)));

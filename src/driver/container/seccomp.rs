@@ -1,7 +1,9 @@
-//! ◆ (table) Docker's default seccomp profile: what is not named here fails with EPERM.
+//! Docker's default seccomp profile, as a table. Unlisted syscalls fail with EPERM.
 //!
-//! Written as the kernel's names, grouped by the capability that opens them. A name that the linked libseccomp
-//! does not know is left out and so fails with EPERM too.
+//! Syscalls are listed by kernel name and grouped by the capability that allows them. A name
+//! unknown to the linked libseccomp is skipped, so it also fails with EPERM.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use serde_json::{Value, json};
 
@@ -62,7 +64,7 @@ pub(super) const ARCHITECTURES: [&str; 3] = ["X86_64", "X86", "X32"];
 #[cfg(not(target_arch = "x86_64"))]
 pub(super) const ARCHITECTURES: [&str; 2] = ["AARCH64", "ARM"];
 
-/// Calls that a capability opens.
+/// Syscalls allowed by each capability.
 const BY_CAPABILITY: [(&str, &str); 14] = [
     ("CAP_DAC_READ_SEARCH", "open_by_handle_at"),
     (
@@ -85,20 +87,20 @@ const BY_CAPABILITY: [(&str, &str); 14] = [
     ("CAP_PERFMON", "perf_event_open"),
 ];
 
-/// Flags of clone(2) that make namespaces.
+/// The clone(2) flags that create namespaces.
 const NAMESPACE_FLAGS: u64 = 0x7e02_0000;
-/// Execution domains of personality(2) that programs ask for in earnest; the last one asks what is set.
+/// personality(2) domains in common use. The last value queries the current domain.
 const PERSONALITIES: [u64; 5] = [0x0, 0x0008, 0x20000, 0x20008, 0xffff_ffff];
 const AF_VSOCK: u64 = 40;
 
-/// What becomes of a call.
+/// Result of a matching syscall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Allow,
     Errno(i32),
 }
 
-/// What a call's first argument has to be.
+/// Condition on a syscall's first argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Argument {
     Equal(u64),
@@ -107,10 +109,10 @@ pub(super) enum Argument {
     Without(u64),
 }
 
-/// One line of the profile.
+/// One rule of the profile.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rule {
-    /// Names of calls, with spaces between them.
+    /// Space-separated syscall names.
     pub calls: &'static str,
     pub when: Option<Argument>,
     pub action: Action,
@@ -126,7 +128,7 @@ impl Rule {
     }
 }
 
-/// The profile of a container with these capabilities. Everything else fails with EPERM.
+/// Returns the rules for a container with these capabilities. Unmatched syscalls fail with EPERM.
 pub(super) fn rules(capabilities: &[String]) -> Vec<Rule> {
     let has = |cap: &str| capabilities.iter().any(|have| have == cap);
     let mut rules = vec![Rule::allow(ALWAYS), Rule::allow(ARCHITECTURE)];
@@ -139,13 +141,14 @@ pub(super) fn rules(capabilities: &[String]) -> Vec<Rule> {
     rules.push(Rule::allow_when("socket", Argument::Not(AF_VSOCK)));
     if !has("CAP_SYS_ADMIN") {
         rules.push(Rule::allow_when("clone", Argument::Without(NAMESPACE_FLAGS)));
-        // Its flags lie in memory, where no filter can look; libc falls back to clone on ENOSYS.
+        // A filter cannot inspect clone3's flags, which are in memory. ENOSYS makes libc fall back
+        // to clone.
         rules.push(Rule { action: Action::Errno(libc::ENOSYS), ..Rule::allow("clone3") });
     }
     rules
 }
 
-/// The same as `linux.seccomp` of the OCI spec.
+/// Returns the rules as the OCI spec's `linux.seccomp`.
 pub(super) fn profile(capabilities: &[String]) -> Value {
     let described = |rule: Rule| {
         let names: Vec<&str> = rule.calls.split_whitespace().collect();
@@ -159,8 +162,8 @@ pub(super) fn profile(capabilities: &[String]) -> Value {
             None => return described,
             Some(Argument::Equal(value)) => ("SCMP_CMP_EQ", value, 0),
             Some(Argument::Not(value)) => ("SCMP_CMP_NE", value, 0),
-            // The mask is the second value here, though the OCI spec means the first: libcontainer 0.7 hands them
-            // to libseccomp the wrong way round, and would compare nothing at all. A test of ours watches this.
+            // The OCI spec puts the mask in the first value, but libcontainer 0.7 passes the two to
+            // libseccomp swapped, which would match everything. An integration test covers this.
             Some(Argument::Without(mask)) => ("SCMP_CMP_MASKED_EQ", 0, mask),
         };
         described["args"] =

@@ -1,8 +1,8 @@
-//! ◇ The seccomp filter as the kernel takes it.
+//! Compiles the seccomp rules to a BPF program, and loads it.
 //!
-//! libseccomp needs some 14 ms to turn Docker's profile into a program, a third of what it takes to start a container.
-//! So the agent does it once for each set of capabilities, and a container's process loads the finished program with
-//! one call, right before its own.
+//! libseccomp takes about 14 ms to compile Docker's profile, a third of a container's start time.
+//! The agent therefore compiles it once per capability set, and the container process loads the
+//! result with one syscall just before exec.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,18 +18,18 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::seccomp::{ARCHITECTURES, Action, Argument, rules};
 
-/// A filter as the kernel takes it.
+/// A compiled seccomp filter.
 type Program = Arc<[u8]>;
 
-/// Programs that were made so far, by capabilities.
+/// Cache of compiled filters, keyed by capability set.
 #[derive(Debug, Default)]
 pub(crate) struct Filters {
-    /// Locked while one is made: who needs the same waits for it.
+    /// Held during compilation, so that concurrent callers do not repeat the work.
     made: Mutex<BTreeMap<Vec<String>, Program>>,
 }
 
 impl Filters {
-    /// The program for a container with these capabilities. Blocks for some milliseconds the first time.
+    /// Returns the filter for this capability set. Blocks for several milliseconds on a cache miss.
     pub(crate) fn program(&self, capabilities: &[String]) -> io::Result<Program> {
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(program) = made.get(capabilities) {
@@ -43,7 +43,7 @@ impl Filters {
 
 fn compile(capabilities: &[String]) -> io::Result<Vec<u8>> {
     let filter = describe(capabilities).map_err(io::Error::other)?;
-    // libseccomp writes it into a file and nowhere else.
+    // libseccomp can export only to a file descriptor.
     let mut file = File::from(memfd_create(c"seccomp", MFdFlags::MFD_CLOEXEC)?);
     filter.export_bpf(&file).map_err(io::Error::other)?;
     file.rewind()?;
@@ -57,7 +57,7 @@ fn describe(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> 
     for name in ARCHITECTURES {
         filter.add_arch(ScmpArch::from_str(&format!("SCMP_ARCH_{name}"))?)?;
     }
-    // A tree instead of a list: a call is found in ten steps, not in four hundred.
+    // Use a binary tree: about ten comparisons per syscall instead of up to four hundred.
     filter.set_ctl_optimize(2)?;
     for rule in rules(capabilities) {
         let action = match rule.action {
@@ -70,7 +70,7 @@ fn describe(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> 
             Argument::Without(mask) => ScmpArgCompare::new(0, ScmpCompareOp::MaskedEqual(mask), 0),
         });
         for name in rule.calls.split_whitespace() {
-            // A name that this libseccomp does not know stays forbidden.
+            // A syscall unknown to this libseccomp version stays denied.
             let Ok(call) = ScmpSyscall::from_name(name) else { continue };
             filter.add_rule_conditional(action, call, argument.as_slice())?;
         }
@@ -78,7 +78,8 @@ fn describe(capabilities: &[String]) -> Result<ScmpFilterContext, SeccompError> 
     Ok(filter)
 }
 
-/// Confines the calling process, which can gain no privileges any more, for good.
+/// Applies the filter to the calling process, irreversibly. `no_new_privileges` must already be
+/// set.
 #[expect(unsafe_code, reason = "seccomp(2) has no safe wrapper")]
 pub(super) fn load(program: &[u8]) -> io::Result<()> {
     let length = u16::try_from(program.len() / size_of::<libc::sock_filter>());
@@ -86,7 +87,7 @@ pub(super) fn load(program: &[u8]) -> io::Result<()> {
         len: length.map_err(io::Error::other)?,
         filter: program.as_ptr().cast_mut().cast(),
     };
-    // SAFETY: the kernel reads as many instructions as there are, at any alignment, and writes nothing.
+    // SAFETY: the kernel reads exactly `len` instructions, at any alignment, and writes nothing.
     let result = unsafe {
         libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const described)
     };

@@ -1,4 +1,5 @@
-//! ◇ From a plan to a bundle that libcontainer can start: the root, the binds, the user, config.json.
+//! Prepares the bundle that libcontainer starts: root filesystem, bind mounts, user and
+//! `config.json`. Runs in the shim.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -24,22 +25,22 @@ use crate::context::{Device, TaskContext};
 use crate::error::failed_to;
 use crate::users::{self, Identity};
 
-/// Where the output of a group's tasks is, in the directory that they share.
+/// Log directory, relative to the group's shared directory.
 const LOGS: &str = "logs";
 
-/// A container ready to be created.
+/// A prepared container bundle.
 #[derive(Debug)]
 pub(crate) struct Bundle {
-    /// The state directory, with config.json below it.
+    /// The task's state directory, which contains `memory/config.json`.
     pub dir: PathBuf,
     pub identity: Identity,
 }
 
-/// The cgroup limits of a container.
+/// Returns the container's cgroup limits.
 pub(crate) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
     let mut limits = Limits::of(&context.resources);
     if let Some(hard) = plan.bounds.memory {
-        // Nomad: the block's memory is then what is kept for the task, not where it ends.
+        // As in Nomad, the `resources` memory then becomes a soft reservation.
         limits.reservation = limits.memory.filter(|memory| *memory < hard);
         limits.memory = Some(hard);
     }
@@ -54,23 +55,23 @@ pub(crate) fn limits(plan: &ContainerPlan, context: &TaskContext) -> Limits {
     limits
 }
 
-/// Microseconds of CPU in a period for a part (0 to 1) of all cores.
+/// Returns the CFS quota and period in microseconds for a `fraction` (0 to 1) of all cores.
 fn quota(fraction: f64, cores: f64, period: u64) -> Option<(u64, u64)> {
     let period_us = std::time::Duration::from_micros(period);
     let quota = std::time::Duration::try_from_secs_f64(period_us.as_secs_f64() * fraction * cores);
     let quota = quota.ok().and_then(|quota| u64::try_from(quota.as_micros()).ok())?;
-    // The kernel takes no less than a millisecond.
+    // The kernel's minimum quota is 1 ms.
     (quota > 0).then(|| (quota.max(1000), period))
 }
 
-/// Mounts and writes everything. The cgroup exists already.
+/// Mounts the root and the volumes and writes `config.json`. The cgroup must already exist.
 pub(crate) fn prepare(
     plan: &ContainerPlan,
     context: &TaskContext,
     cgroup: &Cgroup,
 ) -> Result<Bundle, String> {
     let (plan, state) = (&fitted(plan, context)?, &context.dirs.state);
-    rootfs::leave_the_hosts_mounts().map_err(failed_to("make a mount namespace"))?;
+    rootfs::leave_the_hosts_mounts().map_err(failed_to("create a mount namespace"))?;
     let devices = planned_devices(plan, context)?;
     let guard = guard(plan, cgroup, &devices);
     let root = mount_root(plan, context, guard)?;
@@ -78,7 +79,7 @@ pub(crate) fn prepare(
     let work_dir = spec::work_dir(plan, context.image.as_ref());
     if plan.root == Root::Image {
         make_work_dir(&root, Path::new(&work_dir))
-            .map_err(failed_to(format!("make {work_dir}")))?;
+            .map_err(failed_to(format!("create {work_dir}")))?;
     }
     let hostname = etc::hostname(plan, context.hostname.as_deref(), &context.alloc_id);
     let mut binds = Stage::new(state)?;
@@ -87,10 +88,10 @@ pub(crate) fn prepare(
     binds.volumes(plan, context, &root)?;
     binds.prepare_targets(plan, &root)?;
     let is_shown = |dir: &Path| binds.binds.iter().any(|bind| dir.starts_with(&bind.target));
-    // Of an image it was made, if it was missing.
+    // For an image root, a missing working directory was created above.
     let is_there = || root.join(work_dir.trim_start_matches('/')).is_dir();
     if plan.root == Root::Host && !is_shown(Path::new(&work_dir)) && !is_there() {
-        return Err(format!("work_dir `{work_dir}`: the task has no such directory"));
+        return Err(format!("work_dir `{work_dir}` does not exist in the task"));
     }
     let config = spec::spec(&Input {
         plan,
@@ -108,7 +109,8 @@ pub(crate) fn prepare(
     Ok(Bundle { dir: state.clone(), identity })
 }
 
-/// The plan as this process can carry it out: in a container, root may lack capabilities.
+/// Adapts the plan to this process's capabilities and limits, which are reduced when the agent runs
+/// in a container.
 fn fitted(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, String> {
     let mut plan =
         if plan.root == Root::Host { with_own_program(plan, context) } else { plan.clone() };
@@ -119,22 +121,23 @@ fn fitted(plan: &ContainerPlan, context: &TaskContext) -> Result<ContainerPlan, 
         plan.capabilities.retain(|cap| caps::has(bounds, cap));
     }
     if let Some(missing) = plan.capabilities.iter().find(|cap| !caps::has(bounds, cap)) {
-        return Err(format!("{missing}: the agent itself lacks it on this machine"));
+        return Err(format!("cannot grant {missing}: the agent does not have this capability"));
     }
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)
         .map_err(io::Error::from)
-        .map_err(failed_to("read the limits"))?;
+        .map_err(failed_to("read the open file limit"))?;
     let too_many = plan.bounds.ulimits.iter().find(|l| l.name == "RLIMIT_NOFILE" && l.hard > most);
     match too_many.filter(|_| !caps::has(bounds, "CAP_SYS_RESOURCE")) {
         Some(limit) => Err(format!(
-            "`ulimit`: nofile = {} is more than the agent itself may have open ({most}), and it lacks CAP_SYS_RESOURCE",
+            "`ulimit`: nofile = {} exceeds the agent's hard limit ({most}), and the agent \
+             lacks CAP_SYS_RESOURCE",
             limit.hard
         )),
         None => Ok(plan),
     }
 }
 
-/// Nomad: a program without a path is looked for in the task's `local` directory first.
+/// As in Nomad, a bare program name is first looked up in the task's `local` directory.
 fn with_own_program(plan: &ContainerPlan, context: &TaskContext) -> ContainerPlan {
     let mut plan = plan.clone();
     let command = plan.command.take();
@@ -147,7 +150,7 @@ fn private_dir(state: &Path, name: &str) -> Result<PathBuf, String> {
     let dir = state.join(name);
     match fs::DirBuilder::new().mode(0o755).create(&dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(failed_to(format!("make {}", dir.display()))(error))
+            Err(failed_to(format!("create {}", dir.display()))(error))
         }
         Ok(()) | Err(_) => Ok(dir),
     }
@@ -161,7 +164,7 @@ fn mount_root(
     let state = &context.dirs.state;
     let root = private_dir(state, "rootfs")?;
     match plan.root {
-        Root::Host => rootfs::host_root(&root, &HOST_DIRS).map_err(failed_to("make its root"))?,
+        Root::Host => rootfs::host_root(&root, &HOST_DIRS).map_err(failed_to("create the root filesystem"))?,
         Root::Image => {
             let image = context.image.as_ref().ok_or("no image was prepared")?;
             let (upper, work) = (private_dir(state, "upper")?, private_dir(state, "work")?);
@@ -170,16 +173,16 @@ fn mount_root(
                 Guard::NoNodes => MsFlags::MS_NODEV,
             };
             rootfs::overlay(&image.layers, &upper, &work, &root, flags)
-                .map_err(failed_to("mount its image"))?;
+                .map_err(failed_to("mount the image"))?;
         }
     }
     Ok(root)
 }
 
-/// Nomad: `exec` tasks are nobody unless the job says otherwise.
+/// Resolves the task's user. As in Nomad, `exec` tasks default to `nobody`.
 fn identity(plan: &ContainerPlan, context: &TaskContext, root: &Path) -> Result<Identity, String> {
     let read = |path: &str| {
-        rootfs::read_in_root(root, path).map_err(failed_to(format!("read the root's /{path}")))
+        rootfs::read_in_root(root, path).map_err(failed_to(format!("read /{path} in the root filesystem")))
     };
     let given = context.user.as_deref().filter(|user| !user.is_empty());
     let wanted = match plan.root {
@@ -194,7 +197,7 @@ fn identity(plan: &ContainerPlan, context: &TaskContext, root: &Path) -> Result<
     Ok(identity)
 }
 
-/// Docker makes a missing working directory.
+/// Creates a missing working directory, as Docker does.
 fn make_work_dir(root: &Path, dir: &Path) -> io::Result<()> {
     let fd = open(root, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
     make_dirs(fd.as_fd(), dir, Resolve::InRoot)
@@ -204,11 +207,11 @@ fn planned_devices(plan: &ContainerPlan, context: &TaskContext) -> Result<Vec<De
     let mut devices = Vec::new();
     for device in &plan.devices {
         if device.host_path.is_dir() {
-            // Docker: every device in it, as of a graphics card.
+            // As in Docker, a directory such as `/dev/dri` adds every device in it.
             let before = devices.len();
             all_devices(device, &mut devices);
             if devices.len() == before {
-                return Err(format!("device {}: no device is in it", device.host_path.display()));
+                return Err(format!("device {}: the directory contains no devices", device.host_path.display()));
             }
         } else {
             devices.push(look_up(device)?);
@@ -218,8 +221,8 @@ fn planned_devices(plan: &ContainerPlan, context: &TaskContext) -> Result<Vec<De
         && !plan.is(Trait::RawDevices)
     {
         return Err(format!(
-            "device {} gives a task the whole host; the node's owner must allow it: set `allow_privileged = true` in the \
-             plugin's config",
+            "device {} gives the task full access to the host; hint: set `allow_privileged = \
+             true` in the plugin's config to allow it",
             raw.path.display()
         ));
     }
@@ -248,8 +251,9 @@ fn guard(plan: &ContainerPlan, cgroup: &Cgroup, nodes: &[DeviceNode]) -> Guard {
     }
 }
 
-/// Disks, also by the devices that send them commands; the memory and ports of the machine (the kernel's list of devices,
-/// major 1: mem, kmem, port); what resets it; and what is typed on it.
+/// Returns whether the device gives control of the host: block devices and their command
+/// interfaces, physical memory and I/O ports (major 1: mem, kmem, port), watchdogs, IPMI and input
+/// devices.
 fn opens_the_host(device: &DeviceNode) -> bool {
     const KINDS: [&str; 8] =
         ["scsi_generic", "bsg", "nvme", "nvme-generic", "watchdog", "input", "ipmi", "mtd"];
@@ -269,7 +273,7 @@ fn opens_the_host(device: &DeviceNode) -> bool {
 
 fn look_up(device: &Device) -> Result<DeviceNode, String> {
     let path = &device.host_path;
-    let meta = fs::metadata(path).map_err(failed_to(format!("device {}", path.display())))?;
+    let meta = fs::metadata(path).map_err(failed_to(format!("stat device {}", path.display())))?;
     let kind = match meta.mode() & libc::S_IFMT {
         libc::S_IFCHR => Kind::Char,
         libc::S_IFBLK => Kind::Block,
@@ -287,9 +291,9 @@ fn look_up(device: &Device) -> Result<DeviceNode, String> {
     })
 }
 
-/// Every device below a directory. Docker: a privileged container has all of the host.
+/// Collects all devices under a directory. As in Docker, a privileged container gets all of `/dev`.
 fn all_devices(dir: &Device, found: &mut Vec<DeviceNode>) {
-    // Mounted or made by the runtime in each container.
+    // The runtime creates or mounts these in every container.
     const OWN: [&str; 11] = [
         "/dev/console",
         "/dev/fd",
@@ -326,7 +330,7 @@ fn all_devices(dir: &Device, found: &mut Vec<DeviceNode>) {
     }
 }
 
-/// Sources, opened safely and mounted where only root can reach them.
+/// Bind mount sources, opened safely and staged in a directory that only root can access.
 struct Stage {
     dir: PathBuf,
     binds: Vec<Bind>,
@@ -335,7 +339,7 @@ struct Stage {
 impl Stage {
     fn new(state: &Path) -> Result<Self, String> {
         let dir = private_dir(state, "binds")?;
-        rootfs::make_stage(&dir).map_err(failed_to("make room for its mounts"))?;
+        rootfs::make_stage(&dir).map_err(failed_to("create the mount staging directory"))?;
         Ok(Self { dir, binds: Vec::new() })
     }
 
@@ -352,15 +356,15 @@ impl Stage {
         Ok(())
     }
 
-    /// A directory covers only a directory, and a file only a file. libcontainer would not say where they differ, nor that
-    /// a link leads nowhere.
+    /// Checks that each mount point has the same type as its source, and creates the targets of
+    /// dangling symlinks. libcontainer's errors for both cases do not name the path.
     fn prepare_targets(&self, plan: &ContainerPlan, root: &Path) -> Result<(), String> {
         let word = |is_dir| if is_dir { "directory" } else { "file" };
         let bound = self.binds.iter().map(|bind| (&bind.target, bind.source.is_dir()));
         let fresh = plan.mounts.iter().filter(|mount| matches!(mount.source, Source::Tmpfs { .. }));
         let targets: Vec<_> = bound.chain(fresh.map(|mount| (&mount.target, true))).collect();
         for &(target, is_dir) in &targets {
-            // What the root has below another mount does not count.
+            // Skip targets nested under another mount, which hides the root's contents there.
             if targets.iter().any(|&(above, _)| above != target && target.starts_with(above)) {
                 continue;
             }
@@ -368,14 +372,14 @@ impl Stage {
                 Some(there) if there.is_dir() != is_dir => {
                     let (shown, there) = (word(is_dir), word(there.is_dir()));
                     return Err(format!(
-                        "mount a {shown} at {}: the container has a {there} there",
+                        "cannot mount a {shown} at {}: the path is a {there} in the container",
                         target.display()
                     ));
                 }
                 None if plan.root == Root::Image => {
                     let shape = if is_dir { Shape::Directory } else { Shape::File };
                     rootfs::make_linked(root, target, shape).map_err(failed_to(format!(
-                        "make a place to mount {}",
+                        "create mount point {}",
                         target.display()
                     )))?;
                 }
@@ -390,17 +394,18 @@ impl Stage {
         let mut show = |opened: io::Result<OwnedFd>, target: &str, access| {
             opened
                 .and_then(|fd| self.add(&fd, Path::new(target), access, Reach::Alone))
-                .map_err(failed_to(format!("show {target}")))
+                .map_err(failed_to(format!("mount {target}")))
         };
         show(
             rootfs::open_host_source(&dirs.shared, Missing::Refused),
             "/alloc",
             Access::ReadWrite,
         )?;
-        // Who may write there could have the agent read other files for it, or lose what another task said.
+        // Read-only, or a task could plant symlinks for the agent to follow, or delete another
+        // task's logs.
         let logs = rootfs::open_source(&dirs.shared, Path::new(LOGS), Missing::Refused);
         show(logs, "/alloc/logs", Access::ReadOnly)?;
-        // The task may have put links in their place when it ran before.
+        // A previous run of the task may have replaced these with symlinks.
         let mut own = vec![(&dirs.local, "/local"), (&dirs.secrets, "/secrets")];
         let tmp = dirs.task.join("tmp");
         if plan.root == Root::Host && tmp.is_dir() {
@@ -440,18 +445,19 @@ impl Stage {
             let path = files.join(name);
             let target = Path::new("/etc").join(name);
             if plan.root == Root::Host && !target.exists() {
-                // The host's /etc is read-only: a file that is not there cannot be covered.
+                // The host's `/etc` is mounted read-only, so a missing mount point cannot be
+                // created.
                 continue;
             }
             if plan.root == Root::Image {
-                // As the resolv.conf of an image that was made with systemd-resolved.
+                // For example, `resolv.conf` in an image built with systemd-resolved.
                 rootfs::unlink_dangling(root, name)
                     .map_err(failed_to(format!("replace the image's /etc/{name}")))?;
             }
             fs::write(&path, text)
                 .and_then(|()| rootfs::open_host_source(&path, Missing::Refused))
                 .and_then(|fd| self.add(&fd, &target, Access::ReadWrite, Reach::Alone))
-                .map_err(failed_to(format!("show {}", target.display())))?;
+                .map_err(failed_to(format!("mount {}", target.display())))?;
         }
         Ok(())
     }
@@ -471,15 +477,17 @@ impl Stage {
         }
         for mount in &plan.mounts {
             if mount.target == Path::new("/dev") {
-                // A privileged container has every device. Over the host's own directory the runtime would write there.
+                // A privileged container already has every device. Binding the host's `/dev` would
+                // make the runtime write into it.
                 if plan.is(Trait::Privileged) {
                     continue;
                 }
                 return Err(
-                    "/dev is the container's own; give it devices with `devices`".to_owned()
+                    "cannot mount over /dev; use `devices` to add devices".to_owned()
                 );
             }
-            // A directory that is made cannot take the place of a file.
+            // A missing source would be created as a directory, which cannot be mounted over a
+            // file.
             let is_file = mount.missing == Missing::Made
                 && rootfs::kind(root, &mount.target).is_some_and(|kind| kind.is_file());
             let missing = if is_file { Missing::Refused } else { mount.missing };
@@ -501,7 +509,7 @@ impl Stage {
                 .and_then(|fd| self.add(&fd, &mount.target, access, mount.reach))
                 .map_err(failed_to(format!("mount {}", source.display())))
                 .map_err(|why| {
-                    let hint = "; write it with a `template`, or fetch it as an `artifact`";
+                    let hint = "; hint: create the file with a `template` or an `artifact`";
                     if is_file { why + hint } else { why }
                 })?;
             if mount.source == Source::Shared(PathBuf::new()) {
@@ -510,7 +518,7 @@ impl Stage {
                 logs.and_then(|fd| {
                     self.add(&fd, &mount.target.join(LOGS), Access::ReadOnly, Reach::Alone)
                 })
-                .map_err(failed_to("protect the logs"))?;
+                .map_err(failed_to("mount the log directory read-only"))?;
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! ◆ From a plan, its context and what was found in the root to the OCI runtime specification of the container.
+//! Builds a container's OCI runtime spec from its plan, its context and the prepared root.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,15 +13,15 @@ use crate::cgroup::limits::Version;
 use crate::context::{ImageRoot, TaskContext};
 use crate::users::Identity;
 
-/// Everything the spec is made of. Paths are as the shim sees them.
+/// Inputs of the spec. Paths are in the shim's mount namespace.
 #[derive(Debug)]
 pub(super) struct Input<'a> {
     pub plan: &'a ContainerPlan,
     pub context: &'a TaskContext,
     pub identity: &'a Identity,
-    /// Where the root is mounted.
+    /// Mount point of the root filesystem.
     pub rootfs: &'a Path,
-    /// Binds whose sources have been opened safely and stand ready, in the order of mounting.
+    /// Staged bind mounts, in mount order.
     pub binds: &'a [Bind],
     pub devices: &'a [DeviceNode],
     pub cgroup: &'a Path,
@@ -29,16 +30,17 @@ pub(super) struct Input<'a> {
     pub hostname: &'a str,
 }
 
-/// Whether something keeps the container from devices that are not on its list.
+/// Mechanism that keeps the container from using unlisted devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Guard {
-    /// The cgroup: its device controller, or a BPF program.
+    /// The cgroup's device controller or BPF program.
     Cgroup,
-    /// Only that it cannot make nodes.
+    /// No cgroup enforcement. The container is only prevented from creating device nodes.
     NoNodes,
 }
 
-/// A prepared source and its place inside. Whether it is read-only is set on the source already.
+/// A staged source and its target in the container. The read-only flag is already set on the
+/// source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Bind {
     pub source: PathBuf,
@@ -46,7 +48,7 @@ pub(super) struct Bind {
     pub reach: Reach,
 }
 
-/// A device of the host, looked up.
+/// A resolved host device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DeviceNode {
     pub path: PathBuf,
@@ -78,9 +80,9 @@ const MASKED: [&str; 11] = [
 const READ_ONLY: [&str; 5] =
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// `config.json`. Fails when there is nothing to run.
+/// Builds the contents of `config.json`. Fails if there is no command.
 pub(super) fn spec(input: &Input<'_>) -> Result<Value, String> {
-    // The host's is the host's.
+    // Never change the hostname in the host's UTS namespace.
     let hostname = (!input.plan.is(Trait::HostUts)).then_some(input.hostname);
     Ok(json!({
         "ociVersion": "1.0.2",
@@ -111,24 +113,26 @@ fn process(input: &Input<'_>) -> Result<Value, String> {
         "capabilities": { "bounding": caps, "effective": caps, "permitted": caps },
         "rlimits": rlimits,
     });
-    // libcontainer takes a false for a promise as well, and then sets the filter when it may not any more.
+    // Omit the field instead of setting `false`. libcontainer treats any value as `true` and then
+    // loads the filter after dropping the capability it needs.
     if !plan.is(Trait::NewPrivileges) && !plan.is(Trait::Privileged) {
         process["noNewPrivileges"] = json!(true);
     }
-    // Not the agent's, which is protected.
+    // Always set, so that the task does not inherit the agent's OOM protection.
     process["oomScoreAdj"] = json!(plan.bounds.oom_score_adj.unwrap_or(0));
     Ok(process)
 }
 
-/// Without a list nothing but this keeps a container from the devices it would make itself.
+/// Drops `CAP_MKNOD` when the cgroup cannot restrict devices, so that the container cannot create
+/// its own nodes.
 fn capabilities(input: &Input<'_>) -> Vec<String> {
     let can_mknod = input.guard == Guard::Cgroup || input.plan.is(Trait::Privileged);
     let caps = input.plan.capabilities.iter();
     caps.filter(|cap| can_mknod || *cap != "CAP_MKNOD").cloned().collect()
 }
 
-/// Docker: an entrypoint of the job's drops the image's arguments; a command or arguments of the job's
-/// replace them.
+/// Follows Docker: the job's `entrypoint` discards the image's `cmd`, and the job's `command` or
+/// `args` replace it.
 fn command_line(plan: &ContainerPlan, image: Option<&ImageRoot>) -> Result<Vec<String>, String> {
     let own: Vec<String> = plan.command.iter().chain(&plan.args).cloned().collect();
     let from_image =
@@ -145,18 +149,18 @@ fn command_line(plan: &ContainerPlan, image: Option<&ImageRoot>) -> Result<Vec<S
     };
     words.extend(arguments);
     if words.first().is_none_or(String::is_empty) {
-        return Err("no command: neither the job nor the image names one".to_owned());
+        return Err("no command specified in the job or the image".to_owned());
     }
     Ok(words)
 }
 
 pub(super) fn work_dir(plan: &ContainerPlan, image: Option<&ImageRoot>) -> String {
-    // Docker: one that does not begin at the root is meant to.
+    // As in Docker, a relative working directory is resolved from `/`.
     let of_image = image.map(|image| format!("/{}", image.work_dir.trim_start_matches('/')));
     plan.work_dir.clone().or(of_image).unwrap_or_else(|| "/".to_owned())
 }
 
-/// The image's variables, those every container has, and over them the task's.
+/// Merges the default, image and task variables, in increasing precedence.
 fn environment(input: &Input<'_>) -> Vec<String> {
     let mut env: BTreeMap<String, String> = BTreeMap::new();
     env.insert("PATH".into(), DEFAULT_PATH.into());
@@ -171,7 +175,8 @@ fn environment(input: &Input<'_>) -> Vec<String> {
         }));
     }
     env.extend(input.context.env.clone());
-    // A program without a PATH is not found, and an empty HOME is looked up with the container's own libraries.
+    // The program lookup needs a PATH, and an empty HOME would be resolved with the container's own
+    // libraries.
     if env.get("PATH").is_none_or(String::is_empty) {
         env.insert("PATH".into(), DEFAULT_PATH.into());
     }
@@ -215,8 +220,8 @@ fn mounts(input: &Input<'_>) -> Vec<Value> {
         },
         mount("/sys", "sysfs", &["nosuid", "noexec", "nodev", sys_mode]),
     ];
-    // libcontainer 0.7 mounts the v1 hierarchies writable whatever is asked, and a container could raise its own
-    // limits there.
+    // Only on v2. libcontainer 0.7 always mounts v1 hierarchies writable, which would let a
+    // container raise its own limits.
     if input.version == Version::V2 {
         mounts.push(mount(
             "/sys/fs/cgroup",
@@ -240,14 +245,14 @@ fn mounts(input: &Input<'_>) -> Vec<Value> {
             "destination": bind.target, "type": "bind", "source": bind.source, "options": ["rbind"],
         })
     }));
-    // Docker: what is deeper comes later, however the job has it; the other way round it would be hidden.
+    // As in Docker, mount shallower targets first so that they do not hide deeper ones.
     let depth =
         |mount: &Value| mount["destination"].as_str().map(|at| Path::new(at).components().count());
     mounts[standard..].sort_by_key(depth);
     mounts
 }
 
-/// A directory that the container shares with the host.
+/// Bind-mounts a host directory at the same path.
 fn of_host(path: &str) -> Value {
     json!({ "destination": path, "type": "bind", "source": path, "options": ["rbind"] })
 }
@@ -256,7 +261,7 @@ fn linux(input: &Input<'_>) -> Value {
     let plan = input.plan;
     let privileged = plan.is(Trait::Privileged);
     let follows = input.binds.iter().any(|bind| bind.reach == Reach::Follows);
-    // What a mount shows is there, and cannot be made.
+    // A node under a bind mount already exists and cannot be created.
     let is_shown =
         |device: &&DeviceNode| input.binds.iter().any(|bind| device.path.starts_with(&bind.target));
     let nodes: Vec<Value> = input
@@ -288,7 +293,7 @@ fn linux(input: &Input<'_>) -> Value {
     linux
 }
 
-/// The path of the network namespace to join, if the container does not share the host's.
+/// Returns the network namespace entry, or `None` for host networking.
 fn network_namespace(input: &Input<'_>) -> Option<Value> {
     match (input.plan.network, &input.context.netns) {
         (Network::Nothing, _) => Some(json!({ "type": "network" })),
@@ -314,7 +319,8 @@ fn device_rules(input: &Input<'_>) -> Vec<Value> {
     if input.plan.is(Trait::Privileged) {
         return vec![json!({ "allow": true, "access": "rwm" })];
     }
-    // libcontainer adds the standard ones (null, zero, full, random, urandom, tty, console, ptmx, pts).
+    // libcontainer adds the standard devices (null, zero, full, random, urandom, tty, console,
+    // ptmx, pts).
     let mut rules = vec![json!({ "allow": false, "access": "rwm" })];
     rules.extend(input.devices.iter().map(|device| {
         json!({
@@ -332,7 +338,8 @@ fn letter(kind: Kind) -> &'static str {
     }
 }
 
-/// Docker: in a network namespace of its own a container may ping and open low ports without capabilities.
+/// As in Docker, a container in its own network namespace can ping and bind low ports without
+/// capabilities.
 fn sysctl(input: &Input<'_>) -> BTreeMap<String, String> {
     let mut sysctl = BTreeMap::new();
     if network_namespace(input).is_some() && input.plan.root == Root::Image {

@@ -1,8 +1,8 @@
-//! ◇ Reading a task's log across its rotated files, and going on as more is written.
+//! Reads a task's log across its rotated files, optionally following new output.
 //!
-//! The files `<task>.<stdout|stderr>.<n>` are one text; an offset counts over all of them that are still there.
-//! Waiting is inotify(7), never polling. The directory can be written by the task, so files are opened below
-//! it without following links.
+//! The files `<task>.<stdout|stderr>.<n>` form one stream, and offsets count over the files that
+//! still exist. Waiting uses inotify(7), never polling. The task may be able to write to the
+//! directory, so files are opened beneath it without following symlinks.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -17,23 +17,24 @@ use stead_sys::tasks::blocking;
 
 use super::{Stream, indexes, open_dir, open_file};
 
-/// So much is read at once.
+/// Maximum bytes per read.
 const PIECE: usize = 64 * 1024;
 
-/// From where a log is read.
+/// Start position in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// So many bytes after the beginning.
+    /// Bytes from the start.
     Start(u64),
-    /// So many bytes before the end.
+    /// Bytes from the end.
     End(u64),
 }
 
-/// What a reader does when it has read all.
+/// Behaviour at the end of the log.
 pub enum AtEnd {
-    /// That was it.
+    /// Stops reading.
     Stop,
-    /// It waits for more, until nobody writes any more; an error when that cannot be known any longer.
+    /// Waits for more output until the future reports that the task has exited. The future fails if
+    /// the task's state can no longer be tracked.
     Wait(BoxFuture<'static, io::Result<()>>),
 }
 
@@ -46,23 +47,23 @@ impl fmt::Debug for AtEnd {
     }
 }
 
-/// A piece of a log.
+/// A chunk of log output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {
-    /// The file's name.
+    /// Name of the file that it was read from.
     pub file: String,
-    /// Where in the file the piece ends.
+    /// File offset of the end of the chunk.
     pub offset: u64,
-    /// The bytes; never empty.
+    /// Never empty.
     pub data: Vec<u8>,
 }
 
-/// A log that is read.
+/// A log reader.
 #[derive(Debug)]
 pub struct Follow {
     log: Log,
     at_end: AtEnd,
-    /// While it waits for more.
+    /// `Some` while following.
     watch: Option<Watch>,
 }
 
@@ -114,7 +115,7 @@ impl Follow {
         .await
     }
 
-    /// The next piece, and the rest; `None` at the end.
+    /// Returns the next chunk and the reader, or `None` at the end.
     pub async fn next(self) -> io::Result<Option<(Piece, Self)>> {
         let Self { mut log, mut at_end, mut watch } = self;
         loop {
@@ -127,9 +128,9 @@ impl Follow {
             let (AtEnd::Wait(last), Some(more)) = (&mut at_end, &watch) else { return Ok(None) };
             tokio::select! {
                 biased;
-                // What came between the read and the wait is in the watch's queue already.
+                // A write between the read and this wait is already queued in the watch.
                 changed = more.changed() => changed?,
-                // The rest is there by now.
+                // The task has exited, so one more pass reads the remainder.
                 ended = last => watch = ended.map(|()| None)?,
             }
         }
@@ -154,7 +155,8 @@ impl Log {
             let Some(next) = numbers.into_iter().find(|next| *next > number) else {
                 return Ok(None);
             };
-            // The next file says that this one is complete, but not that it was when it was read above.
+            // The next file exists, so this one is complete. Read again in case it grew after the
+            // read above.
             if let Some(current) = &mut self.current
                 && let Some(piece) = current.read(&self.prefix)?
             {
@@ -166,7 +168,7 @@ impl Log {
         }
     }
 
-    /// A file that was listed; nothing when it was rotated away since.
+    /// Opens file `number`. Returns `None` if it was deleted by rotation after being listed.
     fn start(&self, number: u64) -> io::Result<Option<Current>> {
         let name = format!("{}.{number}", self.prefix);
         match open_file(&self.dir, &name, OFlag::O_RDONLY) {
@@ -201,7 +203,7 @@ impl Log {
     }
 }
 
-/// A watch on what is written or made in a directory.
+/// Watches a directory for modified and created files.
 fn watch(dir: &OwnedFd) -> io::Result<Watch> {
     let watch = Watch::new()?;
     watch.add(dir, Wanted::IN_MODIFY | Wanted::IN_CREATE | Wanted::IN_MOVED_TO)?;
@@ -225,7 +227,7 @@ mod tests {
         Follow::open(dir, "web", Stream::Stdout, origin, at_end).await.unwrap()
     }
 
-    /// The rest of a log.
+    /// Reads the rest of a log.
     async fn all(mut log: Follow) -> String {
         let mut text = String::new();
         while let Some((piece, rest)) = log.next().await.unwrap() {

@@ -1,13 +1,13 @@
-//! ◇ A task's output on disk: written with rotation, read as one stream.
+//! Task log files: written with rotation and read as one stream.
 //!
-//! Nomad: the output of a task is `<task>.stdout.<n>` and `<task>.stderr.<n>` in the allocation's log
-//! directory; `n` only rises, the oldest files go, and a reader sees one stream over all of them.
+//! As in Nomad, a task's output goes to `<task>.stdout.<n>` and `<task>.stderr.<n>` in the
+//! allocation's log directory. `n` only increases, and the oldest files are deleted.
 //!
-//! - [`rotate`]: where a chunk goes, and the writer that a task's shim uses. No thread, no runtime.
-//! - [`follow`]: reading across files, from the start or back from the end, waiting on inotify.
+//! - [`rotate`]: the rotation policy and the writer used by the shim. Needs no thread or runtime.
+//! - [`follow`]: reads across files from either end and waits for more with inotify.
 //!
-//! The log directory lies where tasks can write, so every open refuses links and anything but a regular file.
-//! This room does not know where the directory is, who may read it, or when a task ends: the client says so.
+//! Tasks may be able to write to the log directory, so every open rejects symlinks and non-regular
+//! files. The client supplies the directory, authorizes readers and signals when a task has exited.
 
 pub mod follow;
 pub mod rotate;
@@ -21,7 +21,7 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{FileStat, Mode, fstat};
 use stead_sys::fs::open_found;
 
-/// Which of a task's outputs.
+/// A task's output stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Stream {
     Stdout,
@@ -29,7 +29,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// As in file names and in the API's `type` parameter.
+    /// Returns the name used in file names and in the API's `type` parameter.
     pub fn name(self) -> &'static str {
         match self {
             Self::Stdout => "stdout",
@@ -37,19 +37,19 @@ impl Stream {
         }
     }
 
-    /// What the files of a task's stream begin with.
+    /// Returns the file name prefix of this stream for `task`.
     pub fn prefix(self, task: &str) -> String {
         format!("{task}.{}", self.name())
     }
 }
 
-/// Opens the log directory itself, which must not be a link.
+/// Opens the log directory, which must not be a symlink.
 pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_DIRECTORY | OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     Ok(nix::fcntl::open(path, flags, Mode::empty())?)
 }
 
-/// Opens a regular file in the log directory. A link, a pipe or a device in its place is refused.
+/// Opens a regular file in the log directory. Rejects symlinks, hard links, FIFOs and devices.
 fn open_file(dir: impl AsFd, name: &str, flags: OFlag) -> io::Result<(OwnedFd, FileStat)> {
     let own = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let fd = match openat(&dir, name, own | OFlag::O_PATH, Mode::empty()) {
@@ -61,12 +61,12 @@ fn open_file(dir: impl AsFd, name: &str, flags: OFlag) -> io::Result<(OwnedFd, F
     };
     let stat = fstat(&fd)?;
     if stat.st_nlink > 1 {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a file of its own"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the log file has multiple hard links"));
     }
     Ok((fd, stat))
 }
 
-/// The numbers of the files of one stream, rising.
+/// Returns the file indexes of one stream in ascending order.
 pub(crate) fn indexes(dir: impl AsFd, prefix: &str) -> io::Result<Vec<u64>> {
     let fd = dir.as_fd().try_clone_to_owned()?;
     let mut listing = nix::dir::Dir::from_fd(openat(

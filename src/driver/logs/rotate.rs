@@ -1,9 +1,11 @@
-//! ◇ Writing with rotation: a file is never larger than its limit, a line is not cut where a cut can be avoided,
-//! and at most so many files are kept.
+//! Log writer with size-based rotation.
+//!
+//! A file never exceeds its size limit, a line is split only if it cannot fit in one file, and at
+//! most `max_files` files are retained.
 //!
 //! ```text
-//! bytes ──► Rotation::step ──► Write(n) to the file in hand ──► the rest of the bytes
-//!                          └─► Next: close it, open n+1, remove n+1-keep
+//! bytes ──► step ──► Write(n): write n bytes to the current file, continue with the rest
+//!                └─► Next: close file n, open n+1, delete n+1-max_files
 //! ```
 
 use std::fs::File;
@@ -16,25 +18,25 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::{Stream, indexes, open_dir, open_file};
 
-/// How much is kept of a stream.
+/// Rotation limits of one stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Policy {
-    /// Files of the stream, at least 1.
+    /// Number of files retained. At least 1.
     pub max_files: u64,
-    /// Bytes of a file, at least 1.
+    /// Maximum file size in bytes. At least 1.
     pub max_file_size: u64,
 }
 
-/// What to do with the bytes at hand.
+/// Next action for the pending bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// So many of them go into the file in hand.
+    /// Writes this many bytes to the current file.
     Write(usize),
-    /// The file in hand is full.
+    /// Rotates to the next file.
     Next,
 }
 
-/// What the next step is when the file in hand holds `size` bytes.
+/// Decides the next action when the current file holds `size` bytes.
 fn step(policy: Policy, size: u64, bytes: &[u8]) -> Step {
     let room = usize::try_from(policy.max_file_size.saturating_sub(size)).unwrap_or(usize::MAX);
     if bytes.len() <= room {
@@ -42,7 +44,8 @@ fn step(policy: Policy, size: u64, bytes: &[u8]) -> Step {
     }
     match bytes[..room].iter().rposition(|byte| *byte == b'\n') {
         Some(newline) => Step::Write(newline + 1),
-        // The line does not end in this file. It starts the next one, unless no file could hold it.
+        // The line does not fit in this file. Move it to the next one, unless it is too long for
+        // any file.
         None if size > 0 && line_length(bytes) <= policy.max_file_size => Step::Next,
         None if room > 0 => Step::Write(room),
         None => Step::Next,
@@ -54,7 +57,7 @@ fn line_length(bytes: &[u8]) -> u64 {
     length as u64
 }
 
-/// Writes one stream of one task.
+/// Log writer for one stream of one task.
 #[derive(Debug)]
 pub struct Writer {
     dir: OwnedFd,
@@ -66,7 +69,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Goes on where an earlier writer of the stream stopped. The directory must exist.
+    /// Opens the stream, appending to its newest file. The directory must exist.
     pub fn open(dir: &Path, task: &str, stream: Stream, policy: Policy) -> io::Result<Self> {
         let policy = Policy {
             max_files: policy.max_files.max(1),
@@ -81,7 +84,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Writes all of `bytes`, rotating as often as it takes.
+    /// Writes all of `bytes`, rotating as needed.
     pub fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             match step(self.policy, self.size, bytes) {
@@ -109,7 +112,7 @@ impl Writer {
         for index in indexes(&self.dir, &self.prefix)? {
             if index <= newest_gone {
                 let name = format!("{}.{index}", self.prefix);
-                // Somebody else may have removed it, or put a directory there: then it stays.
+                // Ignore errors: the file may be gone already, or replaced by a directory.
                 let _ = unlinkat(&self.dir, name.as_str(), UnlinkatFlags::NoRemoveDir);
             }
         }
@@ -117,7 +120,8 @@ impl Writer {
     }
 }
 
-/// The file of number `index`, or the first after it that can be had: the task may have put a link there.
+/// Opens the first usable file among the eight from `index` on. The task may have replaced some
+/// with symlinks.
 fn open_from(dir: &OwnedFd, prefix: &str, index: u64) -> io::Result<(u64, File, u64)> {
     let flags = OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_CREAT;
     let mut last = None;
@@ -129,7 +133,7 @@ fn open_from(dir: &OwnedFd, prefix: &str, index: u64) -> io::Result<(u64, File, 
             Err(error) => last = Some(error),
         }
     }
-    Err(last.unwrap_or_else(|| io::Error::other("no free log file")))
+    Err(last.unwrap_or_else(|| io::Error::other("no usable log file name")))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! ◇ `__shim exec`: runs one command inside a task, with the agent at the other end of its standard input.
+//! `__shim exec`: runs one command inside a task. Its stdin is a socket connected to the agent.
 //!
-//! A process of its own, because libcontainer must not run in the agent and because a command that hangs must
-//! not hold up the task's shim. It ends with its command; when the agent goes away, the command is killed.
+//! This is a separate process because libcontainer must not run in the agent, and a hung command
+//! must not block the task's shim. It exits with its command, and kills the command if the agent
+//! disconnects.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
@@ -25,27 +26,28 @@ use crate::plan::ProcessPlan;
 use crate::process::Process;
 use crate::session::{ExecRequest, TerminalSize};
 
-/// A started command and our ends of what it reads and writes.
+/// A started command and the helper's ends of its standard streams.
 pub(super) struct Command {
     pub pid: i32,
     pub stdin: OwnedFd,
     pub stdout: OwnedFd,
-    /// `None` with a terminal, which `stdin` and `stdout` then are.
+    /// `None` with a terminal, in which case `stdin` and `stdout` are both the PTY master.
     pub stderr: Option<OwnedFd>,
 }
 
-#[expect(unsafe_code, reason = "standard input is a socket here")]
+#[expect(unsafe_code, reason = "takes ownership of the socket passed as stdin")]
 pub(super) fn exec(dir: &Path) -> io::Result<()> {
     spawn::be_as_likely_to_be_killed()?;
     run::prepare()?;
-    // SAFETY: the agent passed a socket as 0; nothing else in this process uses it.
+    // SAFETY: the agent passed a socket as descriptor 0, and nothing else in this process uses it.
     let mut socket = unsafe { UnixStream::from_raw_fd(0) };
     let request = read_request(&mut socket)?;
     match start(dir, &request) {
         Ok(command) => {
             let relayed = serve(socket, command, request.tty);
             if relayed.is_err() {
-                // Nobody listens. As an orphan it would go on, and then keep its container from ending.
+                // The agent is gone. An orphaned command would keep running and block its container
+                // from exiting.
                 end_children();
             }
             relayed
@@ -60,7 +62,7 @@ pub(super) fn exec(dir: &Path) -> io::Result<()> {
 }
 
 fn serve(mut socket: UnixStream, command: Command, tty: bool) -> io::Result<()> {
-    // First: an agent that is gone by now is to be an error here, not a SIGPIPE.
+    // Ignore SIGPIPE first, so that a disconnected agent causes a write error instead.
     run::quieten()?;
     socket.write_all(&Head::frame(Tag::Started, &[]))?;
     relay(Relay::new(socket, command, tty)?)
@@ -83,7 +85,7 @@ fn start(dir: &Path, request: &ExecRequest) -> Result<Command, String> {
         return Err("the task is not running".to_owned());
     }
     if request.command.iter().any(|word| word.contains('\0')) {
-        return Err("a word of the command contains a NUL byte".to_owned());
+        return Err("a command argument contains a NUL byte".to_owned());
     }
     match &task.workload {
         Workload::Process(plan) => beside_process(&task, plan, request),
@@ -96,7 +98,7 @@ fn beside_process(
     plan: &ProcessPlan,
     request: &ExecRequest,
 ) -> Result<Command, String> {
-    let (program, args) = request.command.split_first().ok_or("no command was given")?;
+    let (program, args) = request.command.split_first().ok_or("no command specified")?;
     let plan = ProcessPlan { command: program.clone(), args: args.to_vec(), ..plan.clone() };
     let mut context = task.context.clone();
     context.env.extend(request.env.clone());
@@ -104,9 +106,9 @@ fn beside_process(
         context.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
     }
     let cgroup = Cgroup::of(&context.cgroup_parent, &context.alloc_id, &context.task)
-        .map_err(|error| format!("find its cgroup: {error}"))?;
+        .map_err(|error| format!("failed to locate the cgroup: {error}"))?;
     let (stdio, ours) = if request.tty { terminal(request.size) } else { pipes() }
-        .map_err(failed_to("open its output"))?;
+        .map_err(failed_to("open the standard streams"))?;
     let pid = spawn::spawn(&plan, &context, &cgroup, stdio)?;
     Ok(Command { pid, ..ours })
 }
@@ -117,19 +119,19 @@ fn in_container(
     request: &ExecRequest,
 ) -> Result<Command, String> {
     if request.command.is_empty() {
-        return Err("no command was given".to_owned());
+        return Err("no command specified".to_owned());
     }
     let env = request.env.clone().into_iter();
     if request.tty {
         let Winsize { ws_col, ws_row, .. } = winsize(request.size);
         let terminal = runtime::Stdio::Terminal(Some((ws_col, ws_row)));
         let started = runtime::exec(dir, container, &request.command, env, terminal)?;
-        let stdout = started.terminal.ok_or("no terminal came")?;
-        let stdin = stdout.try_clone().map_err(failed_to("open its output"))?;
+        let stdout = started.terminal.ok_or("the container did not send a terminal")?;
+        let stdin = stdout.try_clone().map_err(failed_to("open the standard streams"))?;
         return Ok(Command { pid: started.pid, stdin, stdout, stderr: None });
     }
     let pipe =
-        || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failed_to("open its output")(errno.into()));
+        || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failed_to("open the standard streams")(errno.into()));
     let ((their_in, stdin), (stdout, their_out), (stderr, their_err)) = (pipe()?, pipe()?, pipe()?);
     let stdio = runtime::Stdio::Files { stdin: their_in, stdout: their_out, stderr: their_err };
     let started = runtime::exec(dir, container, &request.command, env, stdio)?;
@@ -151,7 +153,7 @@ fn pipes() -> io::Result<(spawn::Stdio3, Command)> {
 fn terminal(size: Option<TerminalSize>) -> io::Result<(spawn::Stdio3, Command)> {
     let OpenptyResult { master, slave } = openpty(Some(&winsize(size)), None)?;
     for fd in [&master, &slave] {
-        // openpty(3) does not set it.
+        // openpty(3) does not set close-on-exec.
         nix::fcntl::fcntl(fd, nix::fcntl::FcntlArg::F_SETFD(nix::fcntl::FdFlag::FD_CLOEXEC))?;
     }
     let stdio = spawn::Stdio3 {
@@ -166,11 +168,11 @@ fn terminal(size: Option<TerminalSize>) -> io::Result<(spawn::Stdio3, Command)> 
 #[expect(unsafe_code, reason = "TIOCSWINSZ is an ioctl")]
 pub(super) fn set_size(terminal: &impl AsRawFd, size: Option<TerminalSize>) {
     let size = winsize(size);
-    // SAFETY: the descriptor is a terminal's and the kernel reads one struct.
+    // SAFETY: the descriptor is a terminal, and the kernel reads one struct.
     unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCSWINSZ, &raw const size) };
 }
 
-/// As the terminal's ioctl wants it; 80 × 24 when the client did not say.
+/// Converts the size for `TIOCSWINSZ`. Defaults to 80 × 24.
 fn winsize(size: Option<TerminalSize>) -> Winsize {
     let size = size.unwrap_or(TerminalSize { width: 80, height: 24 });
     Winsize { ws_row: size.height, ws_col: size.width, ws_xpixel: 0, ws_ypixel: 0 }

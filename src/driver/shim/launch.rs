@@ -1,4 +1,4 @@
-//! ◇ The agent's side of a shim's birth: running this binary again and hearing what became of it.
+//! Agent side of starting a shim: runs this binary again and reads the start result.
 
 use std::fs::File;
 use std::io;
@@ -15,11 +15,11 @@ use tokio::net::unix::pipe;
 use super::state_files::Report;
 use crate::process::{Process, ProcessId};
 
-/// The binary that is run as shim.
+/// The binary that is run as the shim.
 ///
-/// It is run from a read-only mount of its own that nobody else can see: a container that gets hold of
-/// `/proc/<shim>/exe` while the shim is still in it (CVE-2019-5736) cannot open that file for writing, and an
-/// upgrade on disk does not change the version under a running agent.
+/// It is executed from a detached read-only mount. A container that obtains `/proc/<shim>/exe`
+/// while the shim is inside it (CVE-2019-5736) therefore cannot open the file for writing, and an
+/// upgrade on disk does not change the version that a running agent spawns.
 #[derive(Debug, Clone)]
 pub struct Program {
     path: PathBuf,
@@ -27,12 +27,13 @@ pub struct Program {
 }
 
 impl Program {
-    /// Seals the binary at `path`, or takes it as it is where the kernel or the lack of root forbids.
+    /// Seals the binary at `path` in a read-only mount. Falls back to the plain path without root
+    /// or kernel support.
     pub fn open(path: &Path) -> Self {
         match seal(path) {
             Ok(fd) => Self { path: path.to_path_buf(), sealed: Some(Arc::new(fd)) },
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "shim binary runs unsealed");
+                tracing::warn!(path = %path.display(), %error, "failed to mount the shim binary read-only; running it from its path");
                 Self { path: path.to_path_buf(), sealed: None }
             }
         }
@@ -45,7 +46,7 @@ impl Program {
         }
     }
 
-    /// `stead __shim <verb> <dir>` with these descriptors, ready to be run.
+    /// Builds the command `stead __shim <verb> <dir>`.
     pub(crate) fn command(
         &self,
         verb: &str,
@@ -53,7 +54,7 @@ impl Program {
         stdin: Stdio,
         stdout: Stdio,
     ) -> io::Result<Command> {
-        // What a shim has to say when nobody hears it: panics, and libc's last words.
+        // Captures panics and libc abort messages.
         let mut options = File::options();
         let last_words =
             options.create(true).append(true).mode(0o600).open(dir.join("shim.log"))?;
@@ -63,16 +64,16 @@ impl Program {
         Ok(command)
     }
 
-    /// Runs a shim, a child of ours. Blocks for a millisecond or two.
+    /// Spawns a shim as a child process. Blocks for 1 to 2 ms.
     fn run(&self, verb: &str, dir: &Path, stdout: Stdio) -> io::Result<Process> {
         let child = self.command(verb, dir, Stdio::null(), stdout)?.spawn()?;
         let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
-        // Not reaped by anybody but us, so the pid is still its own.
+        // Only this process reaps the child, so its PID cannot have been reused.
         Process::open(ProcessId::of(pid)?)?
-            .ok_or_else(|| io::Error::other("the shim's process vanished"))
+            .ok_or_else(|| io::Error::other("the shim process disappeared"))
     }
 
-    /// Runs a shim and waits for its one line.
+    /// Spawns a shim and waits for its start result.
     pub(crate) async fn report(
         &self,
         verb: &'static str,
@@ -88,7 +89,8 @@ impl Program {
         if line.is_empty() {
             process.reap();
             return Err(io::Error::other(
-                "the shim ended without a word; see shim.log in the task's state",
+                "the shim exited without reporting a result; see shim.log in the task's state \
+                 directory",
             ));
         }
         let report = serde_json::from_slice(&line).map_err(io::Error::other)?;
@@ -96,21 +98,21 @@ impl Program {
     }
 }
 
-/// A read-only clone of the mount that `path` is on, showing this one file, attached nowhere.
+/// Creates a detached, read-only bind mount of the file at `path`.
 #[expect(unsafe_code, reason = "open_tree(2) and mount_setattr(2) have no safe wrappers")]
 fn seal(path: &Path) -> io::Result<OwnedFd> {
     use std::os::fd::FromRawFd as _;
     use std::os::unix::ffi::OsStrExt as _;
-    // A symbolic link like /proc/self/exe is followed.
+    // Symlinks such as `/proc/self/exe` are followed.
     let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
-    // SAFETY: reads a C string, returns a descriptor or -1.
+    // SAFETY: reads a C string and returns a descriptor or -1.
     let fd = unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) };
     let fd = i32::try_from(fd).map_err(io::Error::other)?;
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel just made it for us.
+    // SAFETY: the descriptor was just created and has no other owner.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     let attributes = libc::mount_attr {
         attr_set: libc::MOUNT_ATTR_RDONLY,

@@ -1,33 +1,37 @@
-//! ◇ The shim: one single-threaded process per task, between the agent and the task.
+//! The shim: one single-threaded process per task, between the agent and the task.
 //!
-//! libcontainer clones with raw clone3, allocates in the child, changes directory and writes to the caller's own
-//! /proc entries: in a process with threads that deadlocks. So the agent runs this same binary again as
-//! `stead __shim run <state dir>`, decided in `main()` before any runtime exists, and never calls it itself.
+//! libcontainer clones with raw clone3, allocates in the child, changes directory and writes to the
+//! caller's own /proc entries. In a multi-threaded process that can deadlock, so the agent never
+//! calls it. Instead it runs this same binary as `stead __shim run <state dir>`, which `main()`
+//! dispatches before any runtime exists.
 //!
 //! ```text
-//!  agent ──spawn──► shim run ──start──► task                            (files in the state directory)
-//!    │                │ reads task.json ◄────────────── agent wrote it
-//!    │◄──one line─────┤ writes run.json: pids with start times, boot id
-//!    │                │ drains stdout.fifo, stderr.fifo into rotated logs
-//!    │                │ task ends: kills what is left of it, drains, counts OOM kills,
-//!    │                │ writes exit.json (fsync), deletes container and cgroup
+//!  agent ──spawn──► shim run ──start──► task                (files in the state directory)
+//!    │                │ reads task.json ◄────────────── written by the agent
+//!    │◄──one line─────┤ writes run.json: PIDs with start times, boot ID
+//!    │                │ drains stdout.fifo and stderr.fifo into rotated logs
+//!    │                │ task exits: kills remaining processes, drains, counts OOM kills,
+//!    │                │ writes exit.json (fsync), removes the cgroup
 //!    │◄──pidfd────────┘ exits
 //!
-//!  shim killed:  agent sees its pidfd, finds no exit.json ──spawn──► shim adopt: the same from "drains" on
+//!  shim killed: the agent finds no exit.json ──spawn──► shim adopt: resumes at "drains"
 //! ```
 //!
-//! The shim has no socket and serves no requests. The agent signals the task through a pidfd, kills it through
-//! its cgroup, runs commands in it through a process of its own ([`exec`]), and learns of its end by the shim's
-//! pidfd and the record: all of that works whether or not this shim, or an earlier agent, is alive. One thing it leaves to the
-//! shim: when a task that was told to end is killed (`deadline.json`), since the agent may be gone by then.
+//! The shim has no socket and serves no requests. The agent signals the task through a pidfd, kills
+//! it through its cgroup, runs commands in it through a separate helper process ([`exec`]), and
+//! detects its exit through the shim's pidfd and `exit.json`. All of that works whether or not the
+//! original shim or agent is alive. The shim does enforce the kill timeout of a stopping task
+//! (`deadline.json`), because the agent may have exited by then.
 //!
-//! Output goes through fifos that the task holds open for reading too: without a shim the task blocks on a full
-//! pipe instead of dying of SIGPIPE, and the next shim reads on where the last one stopped. The agent holds the
-//! fifos open too, so the last words of a task that dies together with its shim are not lost.
+//! Output goes through FIFOs that the task also holds open for reading. Without a shim, the task
+//! blocks on a full pipe instead of dying of SIGPIPE, and the next shim continues where the last
+//! one stopped. The agent holds the FIFOs open too, so buffered output survives if the task and its
+//! shim die together.
 //!
-//! How a task ended is known exactly while shim or agent live (the agent is a subreaper: a killed shim's
-//! task becomes its child, and the zombie keeps the status until the adopting shim has read it). If both
-//! were gone, Linux 6.15 still knows ([`super::process`]); before that the record says that it is unknown.
+//! The exit status is exact as long as the shim or the agent is alive. The agent is a subreaper, so
+//! a killed shim's task becomes its child, and the zombie holds the status until the adopting shim
+//! has read it. If both were gone, Linux 6.15 and later can still report it ([`super::process`]).
+//! On older kernels it is recorded as unknown.
 
 mod exec;
 pub mod launch;
@@ -44,9 +48,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// What a process started as `stead __shim …` does, given the words after `__shim`.
+/// Entry point of the internal `stead __shim …` command. Takes the arguments after `__shim`.
 ///
-/// Must be called before any thread exists. Nobody types this.
+/// Must be called before any thread is spawned.
 #[must_use]
 pub fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
     let (verb, dir) = (words.next().unwrap_or_default(), words.next().map(PathBuf::from));

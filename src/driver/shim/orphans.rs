@@ -1,4 +1,4 @@
-//! ◇ Shims that outlived the files of their tasks: the kernel still knows with which words they were started.
+//! Finds shims whose state directory was deleted, by scanning process command lines.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -6,17 +6,17 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// The allocations whose tasks have their state below `tasks`, from the shims that the caller's user runs.
+/// Returns the allocation IDs of the current user's shims whose state directory is under `tasks`.
 pub(crate) fn allocs(tasks: &Path) -> BTreeSet<String> {
     let own = nix::unistd::geteuid().as_raw();
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    // Anybody can give a process such words.
+    // Any user can fake a shim's command line.
     let processes = processes.filter(|entry| entry.metadata().is_ok_and(|is| is.uid() == own));
     let words = processes.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
     words.filter_map(|words| alloc(&words, tasks)).collect()
 }
 
-/// As [`super::launch`] starts them.
+/// Extracts the allocation ID from a shim command line, as built by [`super::launch`].
 fn alloc(words: &[u8], tasks: &Path) -> Option<String> {
     let mut words = words.split(|byte| *byte == 0);
     let is_shim = words.next() == Some(b"stead-shim") && words.next() == Some(b"__shim");

@@ -1,7 +1,9 @@
-//! ◇ Between the agent's socket and a command's pipes or terminal, until the command ends.
+//! Relays data between the agent's socket and an exec command's pipes or terminal until the command
+//! exits.
 //!
-//! Input that the command does not read yet waits here, and no more is taken from the agent until it is gone:
-//! a command that writes before it reads cannot lock both sides up.
+//! Input that the command has not read is buffered here, and reading from the agent pauses until
+//! the buffer is empty. A command that writes before it reads therefore cannot deadlock the two
+//! sides.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -20,14 +22,14 @@ use crate::session::TerminalSize;
 
 pub(super) struct Relay {
     agent: UnixStream,
-    /// From the agent, not yet a whole frame.
+    /// Bytes from the agent that do not yet form a complete frame.
     received: Vec<u8>,
     agent_speaks: bool,
     pid: i32,
     process: Option<Process>,
     tty: bool,
     stdin: Option<File>,
-    /// For the command, not yet taken by it.
+    /// Input that the command has not yet read.
     waiting: Vec<u8>,
     /// The command's outputs that are still open.
     outputs: Vec<(Tag, File)>,
@@ -60,9 +62,9 @@ fn nonblocking(fd: OwnedFd) -> io::Result<File> {
     Ok(File::from(fd))
 }
 
-/// Which of the watched descriptors have something.
+/// Result of one poll.
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "one for each descriptor")]
+#[expect(clippy::struct_excessive_bools, reason = "one flag per descriptor")]
 struct Ready {
     ended: bool,
     agent: bool,
@@ -97,7 +99,7 @@ pub(super) fn relay(mut relay: Relay) -> io::Result<()> {
 impl Relay {
     fn poll(&self) -> Ready {
         let mut fds = Vec::with_capacity(5);
-        // Reading from the agent stops while the command has not taken what there is.
+        // Backpressure: do not read from the agent while input is pending.
         let wanted = self.agent_speaks && self.waiting.is_empty();
         let events = if wanted { PollFlags::POLLIN } else { PollFlags::empty() };
         fds.push(PollFd::new(self.agent.as_fd(), events));
@@ -137,7 +139,7 @@ impl Relay {
                 Ok(0) => closed.push(at),
                 Ok(count) => send(&mut self.agent, *tag, &buffer[..count]),
                 Err(error) if is_pause(&error) => {}
-                // A terminal whose other side is closed answers EIO.
+                // A PTY master returns EIO once the slave is closed.
                 Err(_) => closed.push(at),
             }
         }
@@ -190,7 +192,7 @@ impl Relay {
         match stdin.write(&self.waiting) {
             Ok(count) => drop(self.waiting.drain(..count)),
             Err(error) if is_pause(&error) => {}
-            // It closed its input; what else comes for it is thrown away.
+            // The command closed its stdin. Discard further input.
             Err(_) => {
                 self.waiting.clear();
                 self.stdin = None;
@@ -201,7 +203,7 @@ impl Relay {
         }
     }
 
-    /// A pipe is closed once all before it was taken; a terminal gets its end-of-file character.
+    /// Closes a stdin pipe once the pending input is written, or sends EOF to a terminal.
     fn end_input(&mut self) {
         if self.tty {
             const END_OF_TRANSMISSION: u8 = 4;
@@ -223,7 +225,7 @@ impl Relay {
     }
 
     fn kill(&self) {
-        // It leads a session of its own, so its group is not ours.
+        // The command is a session leader, so this does not kill the helper.
         let _ = killpg(Pid::from_raw(self.pid), Signal::SIGKILL);
         if let Some(process) = &self.process {
             drop(process.signal(libc::SIGKILL));
@@ -236,7 +238,8 @@ impl Relay {
             Some(Ending::Signaled(signal)) => 128 + signal,
             None => 1,
         };
-        // What is in the pipes now is all: who else holds them was left behind by the command.
+        // Drain only the buffered output. Any remaining writers are background processes of the
+        // command.
         for (tag, output) in &mut self.outputs {
             while let Ok(count) = output.read(buffer) {
                 if count == 0 {
@@ -252,16 +255,19 @@ impl Relay {
     }
 }
 
-/// Waits until no child is left, and takes each away. A zombie that joined a container keeps the container's first
-/// process from ending. What the command left running beside a process of the host has nobody else to reap it; it
-/// ends with the task at the latest. In a container, its first process is their new parent.
+/// Waits for and reaps all children.
+///
+/// A zombie that joined a container blocks the container's init from exiting. Background processes
+/// of a host command are reparented to this helper and are killed with the task at the latest. In a
+/// container, they are reparented to its init.
 fn outlive_children() {
     while wait(-1).is_some() {}
 }
 
-/// Ends what a failed start left, and takes it away.
+/// Kills and reaps all children, after a failed start.
 pub(super) fn end_children() {
-    // Without the list (it is an option of the kernel) nobody knows whom to wait for; then they are the agent's.
+    // The `children` file needs `CONFIG_PROC_CHILDREN`. Without it, the children are reparented to
+    // the agent.
     let Ok(children) = std::fs::read_to_string("/proc/thread-self/children") else { return };
     for pid in children.split_whitespace().filter_map(|pid| pid.parse().ok()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
@@ -269,7 +275,7 @@ pub(super) fn end_children() {
     outlive_children();
 }
 
-/// The agent not listening shows as its socket's end at the next poll.
+/// Ignores write errors. The next poll detects that the agent has disconnected.
 fn send(agent: &mut UnixStream, tag: Tag, bytes: &[u8]) {
     drop(agent.write_all(&Head::frame(tag, bytes)));
 }
@@ -278,8 +284,8 @@ fn is_pause(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
-/// Waits for a child, or with -1 for any.
-#[expect(unsafe_code, reason = "waitpid of nix refuses signal numbers it does not know")]
+/// Waits for the child `pid`, or for any child if it is -1.
+#[expect(unsafe_code, reason = "nix's waitpid fails on real-time signals")]
 fn wait(pid: i32) -> Option<Ending> {
     let mut status = 0;
     // SAFETY: writes one integer.

@@ -1,4 +1,5 @@
-//! ◇ What a shim does: `run` starts a task and stays with it, `adopt` stays with one that lost its shim.
+//! The shim's commands: `run` starts a task and supervises it, and `adopt` supervises a task whose
+//! shim died.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -22,7 +23,7 @@ use crate::context::TaskContext;
 use crate::error::failed_to;
 use crate::process::{Process, ProcessId, become_subreaper, boot_id};
 
-/// `__shim run`: the reason of a failed start goes to the agent, not into the result.
+/// `__shim run`. A start failure is reported to the agent, not returned as an error.
 pub(super) fn run(dir: &Path) -> io::Result<()> {
     prepare()?;
     let records = Records::at(dir);
@@ -40,14 +41,15 @@ pub(super) fn run(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// `__shim adopt`: the task runs, or ended while nobody was there.
+/// `__shim adopt`. The task may be running or may have exited without a shim.
 pub(super) fn adopt(dir: &Path) -> io::Result<()> {
     prepare()?;
     let records = Records::at(dir);
     let _claim = records.claim()?;
     let task = records.task()?;
     let before = records.running()?;
-    // First: once the task ends, only an open end keeps what it wrote.
+    // Open the FIFOs first: once the task exits, its buffered output survives only while one end is
+    // open.
     let streams = Streams::reopen(&task.context);
     let cgroup = cgroup_of(&task)?;
     let process = Process::open(before.task)?;
@@ -60,36 +62,36 @@ pub(super) fn adopt(dir: &Path) -> io::Result<()> {
 
 fn start(records: &Records) -> Result<Supervised, String> {
     let task = records.task().map_err(failed_to("read task.json"))?;
-    let cgroup = cgroup_of(&task).map_err(failed_to("find its cgroup"))?;
+    let cgroup = cgroup_of(&task).map_err(failed_to("locate the cgroup"))?;
     let started = start_in(&task, &cgroup, records);
     if started.is_err() {
-        // Undo our own step; what failed undid its own.
+        // Undo the cgroup creation. The failed step has cleaned up after itself.
         drop(cgroup.kill());
         drop(cgroup.remove());
     }
     let (running, streams) = started?;
-    let process = Process::open(running.task).map_err(failed_to("open its process"))?;
-    quieten().map_err(failed_to("prepare to wait"))?;
+    let process = Process::open(running.task).map_err(failed_to("open the task's process"))?;
+    quieten().map_err(failed_to("set up the shim's signal handling"))?;
     Ok(Supervised { records: records.clone(), running, cgroup, streams, process, is_child: true })
 }
 
 fn start_in(task: &Task, cgroup: &Cgroup, records: &Records) -> Result<(Running, Streams), String> {
     let context = &task.context;
-    cgroup.create(&limits(task)).map_err(failed_to("make its cgroup"))?;
-    let mut streams = Streams::create(context).map_err(failed_to("open its output"))?;
+    cgroup.create(&limits(task)).map_err(failed_to("create the cgroup"))?;
+    let mut streams = Streams::create(context).map_err(failed_to("open the output FIFOs"))?;
     let pid = match &task.workload {
         Workload::Process(plan) => {
             let output = streams.take_output()?;
             if let Some(identity) = spawn::host_identity(context)? {
                 streams::give_to(&output, identity.uid, identity.gid)
-                    .map_err(failed_to("hand over its output"))?;
+                    .map_err(failed_to("change the owner of the output FIFOs"))?;
             }
             spawn::spawn(plan, context, cgroup, output.into())?
         }
         Workload::Container(plan) => start_container(plan, context, cgroup, &mut streams)?,
     };
     let running = Running {
-        task: ProcessId::of(pid).map_err(failed_to("read its start time"))?,
+        task: ProcessId::of(pid).map_err(failed_to("read the task's start time"))?,
         shim: own_id().map_err(failed_to("read the shim's start time"))?,
         boot_id: boot_id(),
         started_at: unix_nanos(),
@@ -110,10 +112,10 @@ fn start_container(
         Stdio::Terminal(None)
     } else {
         streams::give_to(&output, bundle.identity.uid, bundle.identity.gid)
-            .map_err(|error| format!("hand over its output: {error}"))?;
+            .map_err(|error| format!("failed to change the owner of the output FIFOs: {error}"))?;
         let stdin = streams
             .input(plan.is(Trait::Interactive))
-            .map_err(|error| format!("open its input: {error}"))?;
+            .map_err(|error| format!("failed to open stdin: {error}"))?;
         Stdio::Files { stdin, stdout: output.stdout, stderr: output.stderr }
     };
     let started = runtime::start(&bundle.dir, plan, stdio)?;
@@ -139,26 +141,29 @@ fn own_id() -> io::Result<ProcessId> {
     ProcessId::of(i32::try_from(std::process::id()).map_err(io::Error::other)?)
 }
 
-/// Cuts the ties to the agent: its session, its descriptors, its idea of memory.
+/// Detaches from the agent: starts a new session, closes inherited descriptors, and resets the
+/// allocator settings, umask and signals.
 #[expect(unsafe_code, reason = "close_range and mallopt have no safe wrappers")]
 pub(super) fn prepare() -> io::Result<()> {
-    // Fails only for a group leader, which is its own session already.
+    // Fails only for a process group leader, which is already detached.
     let _ = setsid();
     become_subreaper()?;
     let _ = nix::sys::prctl::set_name(c"stead-shim");
-    // The agent hands over 0, 1 and 2; whatever else is open was not meant for us.
-    // SAFETY: no object of this process owns a descriptor above 2 yet.
+    // The agent passes only descriptors 0, 1 and 2. Any others were inherited by accident.
+    //
+    // SAFETY: nothing in this process owns a descriptor above 2 yet.
     unsafe { libc::close_range(3, libc::c_uint::MAX, 0) };
-    // SAFETY: sets two numbers of the allocator. One thread needs one arena, and freed pages go back.
+    // SAFETY: only sets an allocator parameter. One thread needs only one arena.
     unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
-    // What an agent ignores its tasks would too: SIGPIPE as Rust does, and SIGHUP when nohup(1) started it.
+    // Tasks would inherit ignored signals: SIGPIPE from the Rust runtime, and SIGHUP under
+    // nohup(1).
     let settable = |which: &Signal| ![Signal::SIGKILL, Signal::SIGSTOP].contains(which);
     Signal::iterator().filter(settable).try_for_each(|one| set_handler(one, SigHandler::SigDfl))
 }
 
-/// After the task was started, which would inherit this: nothing but SIGKILL ends a shim, and children are
-/// announced through a descriptor.
+/// Ignores termination signals and routes SIGCHLD to a signalfd. Call only after starting the task,
+/// which would inherit these settings.
 pub(super) fn quieten() -> io::Result<()> {
     for ignored in [Signal::SIGPIPE, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         set_handler(ignored, SigHandler::SigIgn)?;
@@ -170,22 +175,22 @@ pub(super) fn quieten() -> io::Result<()> {
 
 #[expect(unsafe_code, reason = "malloc_trim has no safe wrapper")]
 fn trim() {
-    // SAFETY: gives free memory back to the kernel.
+    // SAFETY: only returns free memory to the kernel.
     unsafe { libc::malloc_trim(0) };
 }
 
-#[expect(unsafe_code, reason = "signal(2) is unsafe because handlers are")]
+#[expect(unsafe_code, reason = "signal(2) is unsafe because it can install a handler")]
 fn set_handler(which: Signal, handler: SigHandler) -> io::Result<()> {
-    // SAFETY: only the default and ignore are set, no function of ours.
+    // SAFETY: only `SIG_DFL` and `SIG_IGN` are set, never a handler function.
     unsafe { signal(which, handler) }?;
     Ok(())
 }
 
-/// Tells the agent, and lets go of its pipe.
+/// Sends the start result to the agent and closes the pipe.
 fn say(report: &Report) -> io::Result<()> {
     let mut line = serde_json::to_vec(report).map_err(io::Error::other)?;
     line.push(b'\n');
-    // The agent may be gone by now; the task is not to suffer for it.
+    // The agent may have exited, which must not affect the task.
     let mut stdout = io::stdout().lock();
     drop(stdout.write_all(&line).and_then(|()| stdout.flush()));
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;

@@ -1,4 +1,5 @@
-//! ◇ Starting a process of the host in its cgroup, session and network namespace, as its user.
+//! Spawns a host process as the task's user, in its own session and in the task's cgroup and
+//! network namespace.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -17,12 +18,12 @@ use crate::context::TaskContext;
 use crate::plan::ProcessPlan;
 use crate::users::{self, Identity};
 
-/// Where a process's input and output go.
+/// Standard streams of a process.
 pub(super) struct Stdio3 {
     pub stdin: Stdio,
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
-    /// All three are a terminal, which the process is to control.
+    /// All three are one terminal, which becomes the controlling terminal.
     pub is_terminal: bool,
 }
 
@@ -37,7 +38,7 @@ impl From<Output> for Stdio3 {
     }
 }
 
-/// All that happens between fork and exec, opened beforehand.
+/// Inputs of the steps between fork and exec, opened in advance.
 struct Entry {
     cgroups: Vec<File>,
     netns: Option<File>,
@@ -48,7 +49,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// Runs in the child. The shim has one thread, so allocating here is allowed.
+    /// Runs in the child. Allocating is safe because the shim is single-threaded.
     fn enter(&self) -> io::Result<()> {
         for mut procs in &self.cgroups {
             procs.write_all(b"0")?;
@@ -77,8 +78,8 @@ impl Entry {
 
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
-/// Gives up what protects the agent and its shims when memory runs out (systemd's `OOMScoreAdjust`), which is not
-/// meant for tasks. See `proc_pid_oom_score_adj(5)`: raising it needs no privilege.
+/// Resets a negative `oom_score_adj` to 0, so that tasks do not inherit the agent's OOM protection
+/// (systemd's `OOMScoreAdjust`). Raising it needs no privilege; see `proc_pid_oom_score_adj(5)`.
 pub(super) fn be_as_likely_to_be_killed() -> io::Result<()> {
     if fs::read_to_string(OOM_SCORE)?.starts_with('-') {
         fs::write(OOM_SCORE, "0")?;
@@ -86,27 +87,27 @@ pub(super) fn be_as_likely_to_be_killed() -> io::Result<()> {
     Ok(())
 }
 
-/// Standard input becomes the terminal of this session.
+/// Makes stdin the session's controlling terminal.
 #[expect(unsafe_code, reason = "TIOCSCTTY is an ioctl")]
 fn control_terminal() -> io::Result<()> {
-    // SAFETY: takes a descriptor and a number.
+    // SAFETY: takes only a descriptor and an integer.
     match unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// The task's user on this host; `None` is the agent's own.
+/// Resolves the task's user on this host. `None` means the agent's user.
 pub(super) fn host_identity(context: &TaskContext) -> Result<Option<Identity>, String> {
     let Some(user) = context.user.as_deref().filter(|user| !user.is_empty()) else {
         return Ok(None);
     };
     let read =
-        |path: &str| fs::read_to_string(path).map_err(|error| format!("read {path}: {error}"));
+        |path: &str| fs::read_to_string(path).map_err(|error| format!("failed to read {path}: {error}"));
     users::resolve(user, &read("/etc/passwd")?, &read("/etc/group")?).map(Some)
 }
 
-/// Starts `command` and returns its pid; it is a child of the caller.
+/// Spawns the plan's command as a child of the caller and returns its PID.
 pub(super) fn spawn(
     plan: &ProcessPlan,
     context: &TaskContext,
@@ -116,13 +117,13 @@ pub(super) fn spawn(
     let task_dir = &context.dirs.task;
     let program = look_up(&plan.command, context)?;
     let entry = Entry {
-        cgroups: cgroup.entrances().map_err(|error| format!("open its cgroup: {error}"))?,
+        cgroups: cgroup.entrances().map_err(|error| format!("failed to open the cgroup: {error}"))?,
         netns: context
             .netns
             .as_ref()
             .map(File::open)
             .transpose()
-            .map_err(|error| format!("open its network namespace: {error}"))?,
+            .map_err(|error| format!("failed to open the network namespace: {error}"))?,
         oom_score_adj: plan.oom_score_adj,
         identity: host_identity(context)?,
         work_dir: plan.work_dir.as_ref().map_or_else(|| task_dir.clone(), PathBuf::from),
@@ -139,17 +140,18 @@ pub(super) fn spawn(
         .stdout(stdio.stdout)
         .stderr(stdio.stderr);
     in_child(&mut command, entry);
-    let child = command.spawn().map_err(|error| format!("run `{}`: {error}", plan.command))?;
+    let child = command.spawn().map_err(|error| format!("failed to execute `{}`: {error}", plan.command))?;
     i32::try_from(child.id()).map_err(|error| error.to_string())
 }
 
 #[expect(unsafe_code, reason = "pre_exec runs between fork and exec")]
 fn in_child(command: &mut std::process::Command, entry: Entry) {
-    // SAFETY: the caller has a single thread, so the child may do whatever its parent may.
+    // SAFETY: the caller is single-threaded, so the child is not limited to async-signal-safe
+    // calls.
     unsafe { command.pre_exec(move || entry.enter()) };
 }
 
-/// Nomad: in the task's `local` directory, then in the task's, then in the PATH.
+/// Searches the task's `local` directory, the task directory and then PATH, as Nomad does.
 fn look_up(command: &str, context: &TaskContext) -> Result<PathBuf, String> {
     let path = Path::new(command);
     if path.is_absolute() {
@@ -165,7 +167,7 @@ fn look_up(command: &str, context: &TaskContext) -> Result<PathBuf, String> {
         .map(|dir| dir.join(path))
         .find(|candidate| is_executable(candidate))
         .ok_or_else(|| {
-            format!("command `{command}` is neither in the task directory nor in PATH ({search})")
+            format!("command `{command}` not found in the task directory or in PATH ({search})")
         })
 }
 

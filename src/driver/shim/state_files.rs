@@ -1,4 +1,4 @@
-//! ◇ The files in a task's state directory, by which agent and shim know what the other did.
+//! The files in a task's state directory, through which the agent and the shim communicate.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -19,45 +19,46 @@ use crate::handle::ExitResult;
 use crate::plan::ProcessPlan;
 use crate::process::ProcessId;
 
-/// What to run.
+/// The process or container to run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Workload {
     Process(ProcessPlan),
     Container(Box<ContainerPlan>),
 }
 
-/// What holds the task's environment, and so what is secret in it, is written here: in memory where that can be had.
+/// Subdirectory for files that contain the task's environment, and therefore secrets. It is a
+/// symlink to tmpfs if possible.
 pub(crate) const MEMORY: &str = "memory";
 const TASK: &str = "memory/task.json";
-/// Spaces, over which a full disk lets the task's end be written.
+/// Preallocated file of spaces. It is overwritten with the exit status if the disk is full.
 const ROOM: &str = "exit.room";
 
-/// `task.json`, written by the agent before the shim exists.
+/// `task.json`, written by the agent before it spawns the shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Task {
     pub context: TaskContext,
     pub workload: Workload,
 }
 
-/// `run.json`, written by the shim when the task runs, and again by a shim that adopts it.
+/// `run.json`, written by the shim once the task has started and rewritten by an adopting shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Running {
     pub task: ProcessId,
     pub shim: ProcessId,
-    /// Of the machine: after a reboot the pids mean nothing.
+    /// The host's boot ID. The PIDs are meaningless after a reboot.
     pub boot_id: String,
-    /// Unix nanoseconds.
+    /// Start time, in Unix nanoseconds.
     pub started_at: i64,
 }
 
-/// What a shim says on its standard output, once.
+/// The single line that a shim writes to its stdout.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Report {
     Running(Running),
     Failed { reason: String },
 }
 
-/// The files of one task.
+/// A task's state directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Records {
     dir: PathBuf,
@@ -84,7 +85,7 @@ impl Records {
         self.read("exit.json")
     }
 
-    /// The [uptime](crate::sys::clock::uptime) at which a task that was told to end is killed.
+    /// Returns the host uptime at which a stopping task is killed.
     pub(super) fn deadline(&self) -> io::Result<Duration> {
         self.read("deadline.json")
     }
@@ -98,7 +99,8 @@ impl Records {
         self.replace(TASK, task)
     }
 
-    /// `private` is only root's, and gone with the machine's power if it is what the client makes it.
+    /// Creates the `memory` directory, as a symlink to `private` if that is on tmpfs. Only root can
+    /// access either.
     fn make_memory(&self, private: &Path) -> io::Result<()> {
         let is_memory = statfs(private).is_ok_and(|fs| fs.filesystem_type() == TMPFS_MAGIC);
         let place = self.path(MEMORY);
@@ -107,7 +109,7 @@ impl Records {
         } else {
             fs::DirBuilder::new().mode(0o700).create(place)
         };
-        // What is left of an earlier start is as good.
+        // Reuse the one from a previous start.
         made.or_else(
             |error| {
                 if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) }
@@ -115,18 +117,18 @@ impl Records {
         )
     }
 
-    /// The seccomp filter of a container, for all that will ever run in it.
+    /// Writes the seccomp filter used by every process of the container.
     pub(crate) fn write_filter(&self, program: &[u8]) -> io::Result<()> {
         write_private(&self.path(FILTER), program)
     }
 
     pub(crate) fn write_running(&self, running: &Running) -> io::Result<()> {
-        // Without it the task runs as well.
+        // Best effort: the task can run without the reserve.
         write_private(&self.path(ROOM), &[b' '; 1024]).unwrap_or_default();
         self.replace("run.json", running)
     }
 
-    /// Durable: an exit code that was learnt survives a power cut.
+    /// Writes `exit.json` durably, so that the exit status survives a power failure.
     pub(crate) fn write_exited(&self, exited: &ExitResult) -> io::Result<()> {
         let bytes = serde_json::to_vec(exited).map_err(io::Error::other)?;
         let path = self.path("exit.json");
@@ -141,17 +143,18 @@ impl Records {
     }
 
     pub(crate) fn forget_exited(&self) {
-        // Without such a file there is nothing to forget.
+        // A missing file is fine.
         drop(fs::remove_file(self.path("exit.json")));
     }
 
-    /// Claims the directory for the calling shim, for as long as it lives. At most one shim serves a task.
+    /// Locks the directory for the lifetime of the calling shim, so that at most one shim serves a
+    /// task.
     pub(super) fn claim(&self) -> io::Result<Flock<File>> {
         Flock::lock(File::open(&self.dir)?, FlockArg::LockExclusiveNonblock)
             .map_err(|(_, errno)| errno.into())
     }
 
-    /// Whether a shim lives in the directory.
+    /// Returns whether a shim holds the directory lock.
     pub(crate) fn has_shim(&self) -> bool {
         let Ok(dir) = File::open(&self.dir) else { return false };
         Flock::lock(dir, FlockArg::LockSharedNonblock).is_err()
@@ -162,8 +165,8 @@ impl Records {
         serde_json::from_slice(&bytes).map_err(io::Error::other)
     }
 
-    /// Whole or not at all for every reader, but not flushed: after a power cut the processes this tells of
-    /// are gone too, and a start must not wait for the disk.
+    /// Replaces a file atomically, without fsync. The processes it describes do not survive a power
+    /// failure either, and a start must not wait for the disk.
     fn replace(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let bytes = serde_json::to_vec(value).map_err(io::Error::other)?;
         let temporary = self.path(&format!("{name}.tmp"));
@@ -172,7 +175,7 @@ impl Records {
     }
 }
 
-/// Writes a file that only root may read.
+/// Writes a file with mode 0600.
 pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let mut options = fs::OpenOptions::new();

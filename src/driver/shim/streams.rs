@@ -1,4 +1,5 @@
-//! ◇ A task's output: a fifo that outlives shims, and the pump from it into the rotated log.
+//! A task's output FIFOs, which outlive individual shims, and the pumps that copy them into the
+//! rotated logs.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
@@ -14,7 +15,7 @@ use crate::context::TaskContext;
 use crate::logs::Stream;
 use crate::logs::rotate::{Policy, Writer};
 
-/// Where a task writes.
+/// The write ends passed to the task.
 pub(super) struct Output {
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
@@ -23,14 +24,14 @@ pub(super) struct Output {
 /// Both ends of a task's output.
 pub(super) struct Streams {
     pub pumps: Vec<Pump>,
-    /// Given to the task, and then closed here.
+    /// Passed to the task and then closed in the shim.
     output: Option<Output>,
-    /// The other end of an input that stays open and never says anything.
+    /// Write end of an interactive task's stdin. Held open and never written to.
     silence: Option<OwnedFd>,
 }
 
 impl Streams {
-    /// Makes the fifos and opens both ends. With logs disabled there is only /dev/null.
+    /// Creates the FIFOs and opens both ends. Uses `/dev/null` if logs are disabled.
     pub(super) fn create(context: &TaskContext) -> io::Result<Self> {
         if context.logs.disabled {
             let output = Output { stdout: null()?, stderr: null()? };
@@ -42,19 +43,20 @@ impl Streams {
         Ok(Self { pumps: vec![out, err], output, silence: None })
     }
 
-    /// Those of a task that runs already.
+    /// Reopens the FIFOs of a running task.
     pub(super) fn reopen(context: &TaskContext) -> Self {
         let streams = [Stream::Stdout, Stream::Stderr];
         let open = |stream| Pump::open(context, stream).ok().filter(|_| !context.logs.disabled);
         Self { pumps: streams.into_iter().filter_map(open).collect(), output: None, silence: None }
     }
 
-    /// The task's ends. There is one task.
+    /// Takes the task's write ends. Can be called only once.
     pub(super) fn take_output(&mut self) -> Result<Output, String> {
-        self.output.take().ok_or_else(|| "its output was given away before".to_owned())
+        self.output.take().ok_or_else(|| "the task's output was already taken".to_owned())
     }
 
-    /// What the task reads: nothing, at once or for as long as the shim lives.
+    /// Returns the task's stdin: `/dev/null`, or an empty pipe that stays open while the shim
+    /// lives.
     pub(super) fn input(&mut self, stays_open: bool) -> io::Result<OwnedFd> {
         if !stays_open {
             return null();
@@ -64,14 +66,14 @@ impl Streams {
         Ok(input)
     }
 
-    /// The task's output is a terminal: all of it is standard output.
+    /// Reads from a terminal instead of the FIFOs. All output goes to the stdout log.
     pub(super) fn read_terminal(&mut self, terminal: OwnedFd) {
         self.pumps.truncate(1);
         let _ = fcntl(&terminal, FcntlArg::F_SETFL(OFlag::O_NONBLOCK));
         let fifo = File::from(terminal);
         match self.pumps.first_mut() {
             Some(pump) => pump.fifo = fifo,
-            // With logs disabled it is still read, or the task would block on it.
+            // Read the terminal even with logs disabled, or the task would block on it.
             None => self.pumps.push(Pump { fifo, log: None }),
         }
     }
@@ -81,7 +83,8 @@ fn null() -> io::Result<OwnedFd> {
     Ok(open("/dev/null", OFlag::O_RDWR | OFlag::O_CLOEXEC, Mode::empty())?)
 }
 
-/// Lets the task's user open its own output again, as `/dev/stdout`.
+/// Makes the task's user the owner of the FIFOs, so that it can reopen them as `/dev/stdout` and
+/// `/dev/stderr`.
 pub(super) fn give_to(output: &Output, uid: u32, gid: u32) -> io::Result<()> {
     for fd in [&output.stdout, &output.stderr] {
         let is_fifo =
@@ -93,8 +96,8 @@ pub(super) fn give_to(output: &Output, uid: u32, gid: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Ends that nobody reads from, for the agent to hold: if shim and task die together, what the task wrote last
-/// is still there for the shim that adopts it.
+/// Opens read ends for the agent to hold without reading. If the shim and the task die together,
+/// the buffered output survives for the adopting shim.
 pub(crate) fn hold(state: &Path) -> Vec<OwnedFd> {
     let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let streams = [Stream::Stdout, Stream::Stderr];
@@ -102,10 +105,11 @@ pub(crate) fn hold(state: &Path) -> Vec<OwnedFd> {
     held.into_iter().flatten().collect()
 }
 
-/// One stream on its way from the fifo to the log.
+/// Copies one stream from its FIFO to its log.
 pub(super) struct Pump {
     fifo: File,
-    /// `None` when the log cannot be written: the output is then drained and dropped, or the task would block.
+    /// `None` if the log cannot be written. The output is then discarded so that the task does not
+    /// block.
     log: Option<Writer>,
 }
 
@@ -121,7 +125,7 @@ impl Pump {
             Err(errno) => return Err(errno.into()),
         }
         let pump = Self::open(context, stream)?;
-        // For reading too: a writer that is also a reader never gets SIGPIPE.
+        // Open read-write: a writer that is also a reader never gets SIGPIPE.
         let end = open(&path, OFlag::O_RDWR | OFlag::O_CLOEXEC, Mode::empty())?;
         Ok((pump, end))
     }
@@ -141,13 +145,13 @@ impl Pump {
         self.fifo.as_fd()
     }
 
-    /// Moves what is there, up to `buffer`. `false` when there will be no more.
+    /// Copies at most one buffer of output. Returns `false` at end of stream.
     pub(super) fn turn(&mut self, buffer: &mut [u8]) -> bool {
         match self.fifo.read(buffer) {
             Ok(0) => false,
             Ok(count) => {
                 if let Some(log) = &mut self.log {
-                    // A full disk costs lines, not the task.
+                    // Drop output on a full disk instead of failing the task.
                     drop(log.write(&buffer[..count]));
                 }
                 true
@@ -156,7 +160,7 @@ impl Pump {
         }
     }
 
-    /// Moves everything that is still in the pipe.
+    /// Copies all output that remains in the pipe.
     pub(super) fn drain(&mut self, buffer: &mut [u8]) {
         loop {
             match self.fifo.read(buffer) {

@@ -1,4 +1,5 @@
-//! ◇ Staying with a task: its output into the logs until it ends, then its end into a record, then nothing left.
+//! The shim's main loop: copies the task's output to its logs until it exits, records the exit
+//! status and cleans up.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -16,19 +17,19 @@ use crate::cgroup::Cgroup;
 use crate::handle::ExitResult;
 use crate::process::{Ending, Process};
 
-/// A task that runs, and all that is needed until it does not.
+/// A running task and the state needed to supervise it.
 pub(super) struct Supervised {
     pub records: Records,
     pub running: Running,
     pub cgroup: Cgroup,
     pub streams: Streams,
-    /// `None` when it was gone before it could be opened.
+    /// `None` if the process was gone before it could be opened.
     pub process: Option<Process>,
-    /// Of this shim; otherwise of the agent or of init, who reap it.
+    /// The task is a child of this shim. Otherwise the agent or init reaps it.
     pub is_child: bool,
 }
 
-/// SIGCHLD comes through a descriptor from here on.
+/// Blocks SIGCHLD so that it can be read from a signalfd.
 pub(super) fn block_sigchld() -> io::Result<()> {
     sigchld().thread_block().map_err(Errno::into)
 }
@@ -39,7 +40,7 @@ fn sigchld() -> SigSet {
     set
 }
 
-/// Returns when the task has ended, its record is on disk and nothing of it is left but its files.
+/// Returns once the task has exited, `exit.json` is on disk and the cgroup is removed.
 pub(super) fn supervise(mut supervised: Supervised) -> io::Result<()> {
     let children =
         SignalFd::with_flags(&sigchld(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
@@ -54,10 +55,10 @@ fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) ->
         if deadline.take_if(|at| *at <= uptime()).is_some()
             && let Some(process) = &supervised.process
         {
-            // It fails for one that has ended. What it leaves dies with it.
+            // Fails harmlessly if the task has exited. Its other processes are killed in `finish`.
             drop(process.signal(libc::SIGKILL));
         }
-        // First, not after the poll: a child may have ended before its signal was blocked.
+        // Reap before polling, because a child may have exited before SIGCHLD was blocked.
         let reaped = reap(supervised.running.task.pid);
         if supervised.is_child && reaped.is_some() {
             return reaped;
@@ -95,16 +96,17 @@ fn watch(supervised: &mut Supervised, children: &SignalFd, buffer: &mut [u8]) ->
     }
 }
 
-/// Rounded up: poll(2) counts in milliseconds.
+/// Rounds up to poll(2)'s millisecond resolution.
 fn time_until(deadline: Duration) -> PollTimeout {
     let left = deadline.saturating_sub(uptime()).as_millis() + 1;
     PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)
 }
 
-/// Takes every dead child away and returns how the one with this pid ended. Orphans of the task are ours too.
+/// Reaps all zombie children, including the task's orphans, and returns the exit status of PID
+/// `task`.
 #[expect(
     unsafe_code,
-    reason = "waitpid of nix refuses signal numbers it does not know, such as real-time ones"
+    reason = "nix's waitpid fails on real-time signals"
 )]
 fn reap(task: i32) -> Option<Ending> {
     let mut ending = None;
@@ -123,7 +125,7 @@ fn reap(task: i32) -> Option<Ending> {
 
 fn finish(mut supervised: Supervised, ending: Option<Ending>, buffer: &mut [u8]) -> io::Result<()> {
     let finished_at = unix_nanos();
-    // What the task left running dies with it, and can write no more.
+    // Kill remaining processes first, so that nothing writes after the drain.
     let killed = supervised.cgroup.kill();
     let _ = reap(0);
     for pump in &mut supervised.streams.pumps {

@@ -1,28 +1,28 @@
-//! ◆ What agent and exec process say to each other: a tag, a length, bytes.
+//! Frame format between the agent and the exec helper: a type byte, a length and a payload.
+//! Pure: no I/O, clock or randomness.
 
 use std::io;
 
-/// What a frame means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Tag {
-    /// To the process: the request as JSON; the first frame.
+    /// First frame to the helper: the request as JSON.
     Request = 1,
     Stdin = 2,
     StdinEnd = 3,
-    /// Width and height, two bytes each, little endian.
+    /// Width and height as little-endian `u16`.
     Resize = 4,
-    /// To the agent: the command runs.
+    /// To the agent: the command has started.
     Started = 5,
-    /// It does not, and why.
+    /// To the agent: the command failed to start. The payload is the reason.
     Failed = 6,
     Stdout = 7,
     Stderr = 8,
-    /// The exit code, four bytes, little endian; the last frame.
+    /// Last frame to the agent: the exit code as a little-endian `i32`.
     Exited = 9,
 }
 
-/// What precedes the bytes.
+/// A type byte followed by the payload length as a little-endian `u32`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
     pub tag: Tag,
@@ -31,7 +31,7 @@ pub(crate) struct Head {
 
 impl Head {
     pub(crate) const SIZE: usize = 5;
-    /// Bytes in one frame. Requests may be larger than what is read from a pipe at once.
+    /// Maximum payload size in bytes. It exceeds one pipe read because requests can be large.
     pub(crate) const MAX: usize = 1 << 20;
 
     pub(crate) fn parse(bytes: [u8; Self::SIZE]) -> io::Result<Self> {
@@ -46,16 +46,17 @@ impl Head {
             7 => Tag::Stdout,
             8 => Tag::Stderr,
             9 => Tag::Exited,
-            _ => return Err(invalid("a tag that does not exist")),
+            _ => return Err(invalid("unknown frame type")),
         };
         let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
         if length > Self::MAX {
-            return Err(invalid("a frame that is too long"));
+            return Err(invalid("frame exceeds the 1 MiB limit"));
         }
         Ok(Self { tag, length })
     }
 
-    /// A whole frame. `bytes` beyond [`Self::MAX`] are the caller's mistake and are cut.
+    /// Encodes a frame. Callers must keep `bytes` within [`Self::MAX_PAYLOAD`]; the excess is
+    /// truncated.
     pub(crate) fn frame(tag: Tag, bytes: &[u8]) -> Vec<u8> {
         let bytes = &bytes[..bytes.len().min(Self::MAX)];
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);

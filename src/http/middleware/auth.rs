@@ -1,12 +1,14 @@
-//! ◇ Who asks, and whether that one may. Every request passes here before this agent answers it or asks a node.
+//! Authentication and authorization. Runs before this agent handles a request or forwards it to a
+//! node.
 //!
 //! ```text
-//! whoever asks ──▶ agent without the state ──whether──▶ server: what the token allows
-//!              ──▶ server: looks itself; a follower that does not know a token yet asks the leader whether
-//!              ──▶ server ──▶ node: has been looked at
+//! caller ──▶ client-only agent ──authorization query──▶ server: returns the token's ACL
+//!        ──▶ server: resolves the token; a follower queries the leader for an unknown token
+//!        ──▶ server ──▶ node: already authorized
 //! ```
 //!
-//! [`rights`] decides. A task that asks on its own socket is held to what is its own also where nobody else is.
+//! `permissions` makes the decision. Requests on a task's API socket are restricted to the task's
+//! own resources even if ACLs are disabled.
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
@@ -24,12 +26,14 @@ use crate::query::{Asker, Query};
 use crate::response::{self, Answer};
 use crate::task_api;
 
-/// Asks whether a request of that method may be made, instead of making it.
+/// Marks an authorization query: the server checks the request for the method in this header and
+/// does not execute it.
 const WHETHER: HeaderName = HeaderName::from_static("x-stead-whether");
-/// What somebody may do is never longer as text.
+/// Maximum size of a serialized ACL in the response to an authorization query.
 const LONGEST: usize = 16 * 1024 * 1024;
 
-/// What somebody shows to say who it is. Nomad: clients send it in either header.
+/// Returns the request's token. As in Nomad, it may be in `X-Nomad-Token` or a bearer
+/// `Authorization` header.
 pub(crate) fn token(headers: &HeaderMap) -> Option<&str> {
     let text = |name: &str| headers.get(name)?.to_str().ok();
     let bearer = text(header::AUTHORIZATION.as_str()).and_then(|text| {
@@ -39,7 +43,7 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<&str> {
     text("x-nomad-token").or(bearer).map(str::trim).filter(|token| !token.is_empty())
 }
 
-/// What the request asks for, by somebody who may; or why not.
+/// Authorizes a request and returns its query parameters with the caller attached.
 pub(crate) async fn admit<T: Sync>(
     cx: &Context,
     request: &Request<T>,
@@ -57,7 +61,7 @@ pub(crate) async fn admit<T: Sync>(
     look(cx, request, request.method(), sent).await
 }
 
-/// Whether somebody asks who is known here, whatever that one may do.
+/// Returns whether this agent can authenticate the caller, regardless of permissions.
 pub(crate) async fn is_known(cx: &Context, request: &Request<()>) -> bool {
     let station = request.extensions().get::<Station>().copied().unwrap_or_default();
     if station > Station::First || cx.acl().is_none() {
@@ -69,24 +73,26 @@ pub(crate) async fn is_known(cx: &Context, request: &Request<()>) -> bool {
         (None, Some(watch)) => {
             watch.state().access(Some(token), Timestamp(clock::unix_nanos())).is_ok()
         }
-        // The servers know.
+        // Only servers can resolve tokens.
         (None, None) => false,
     }
 }
 
-/// The path as the table of rights has it.
+/// Returns the path after `/v1/`.
 fn below_v1<T>(request: &Request<T>) -> &str {
     request.uri().path().strip_prefix("/v1/").unwrap_or_default()
 }
 
-/// Whether somebody says only in the first message of a WebSocket who it is: browsers cannot send headers with it.
+/// Returns whether the token arrives in the first WebSocket message. Browsers cannot set headers on
+/// a WebSocket request.
 pub(crate) fn is_late<T>(request: &Request<T>, query: &Query) -> bool {
     let path = below_v1(request);
     query.flag("ws_handshake", false).unwrap_or_default()
         && permissions::need(request.method(), path).0 == Need::Exec
 }
 
-/// The same for who has said so by now. The server that passed it on could not know.
+/// Authorizes a WebSocket whose token arrived in its first message. A forwarding server could not
+/// check it.
 pub(crate) async fn admit_late<T: Sync>(
     cx: &Context,
     request: &Request<T>,
@@ -99,7 +105,7 @@ pub(crate) async fn admit_late<T: Sync>(
     look(cx, &shown(request.uri(), token), &Method::GET, &Bytes::new()).await
 }
 
-/// A request to read `uri` by who shows `token`.
+/// Builds a GET request for `uri` that carries `token`.
 fn shown(uri: &Uri, token: &str) -> Request<()> {
     let mut shown = Request::new(());
     *shown.uri_mut() = uri.clone();
@@ -109,12 +115,14 @@ fn shown(uri: &Uri, token: &str) -> Request<()> {
     shown
 }
 
-/// What the servers say that who shows `token` may do, if that one may read `uri`. For an agent that is none.
+/// Queries the servers for the token's ACL, and fails unless it may read `uri`. Used by client-only
+/// agents.
 pub(crate) async fn asked(cx: &Context, uri: &Uri, token: &str) -> Result<Access, HttpError> {
     ask(cx, &shown(uri, token), &Method::GET).await
 }
 
-/// Answers another agent that asks whether a request may be made: with what who makes it may do.
+/// Responds to an authorization query from another agent with the caller's ACL. Returns `None` for
+/// any other request.
 pub(crate) async fn tell(cx: &Context, request: &Request<Bytes>) -> Option<Answer> {
     let method = request.headers().get(WHETHER)?;
     let method = Method::from_bytes(method.as_bytes()).unwrap_or_default();
@@ -155,7 +163,7 @@ async fn look<T: Sync>(
             Access::Everything
         }
         Ok(access) => access,
-        // It may have been made a moment ago.
+        // A follower may not have replicated a new token yet.
         Err(_) if is_behind => ask(cx, request, method).await?,
         Err(_) if is_task => return Err(HttpError::of(Kind::Denied, "Forbidden")),
         Err(denied) => return Err(refused(method, path, &denied)),
@@ -166,7 +174,8 @@ async fn look<T: Sync>(
         let hint = match token {
             None if path == permissions::BOOTSTRAP => "; run `stead acl bootstrap` as root on a server",
             None => {
-                "; show a token with -token or STEAD_TOKEN; root on a server needs none on the agent's own socket"
+                "; pass a token with -token or STEAD_TOKEN, or use the agent's admin socket \
+                 as root on a server"
             }
             Some(_) => "",
         };
@@ -176,7 +185,8 @@ async fn look<T: Sync>(
     Ok(query.by(Asker { access, seen, token }))
 }
 
-/// Nomad: whoever comes first makes the first token. Here it has to be root on this machine, or any program could.
+/// Returns whether the caller is root on this host. Nomad lets any caller bootstrap ACLs; stead
+/// requires root, so that an arbitrary program cannot claim the first token.
 fn is_root<T>(request: &Request<T>) -> bool {
     request.extensions().get::<Caller>().is_some_and(Caller::is_root)
 }
@@ -186,7 +196,7 @@ fn refused(method: &Method, path: &str, denied: &Denied) -> HttpError {
     HttpError::denied(denied)
 }
 
-/// Asks the servers whether the request may be made.
+/// Sends an authorization query to the servers.
 async fn ask<T: Sync>(
     cx: &Context,
     request: &Request<T>,

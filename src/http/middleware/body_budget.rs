@@ -1,5 +1,7 @@
-//! ◇ What is sent with requests, which is held whole while they are answered. All of it together may take so much memory and
-//! no more; what strangers send has a share of its own, so that they cannot keep anybody else from being heard.
+//! Memory budget for buffered request bodies.
+//!
+//! Unauthenticated callers have a separate, smaller budget, so they cannot starve authenticated
+//! ones.
 
 use std::io;
 use std::sync::Arc;
@@ -12,25 +14,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::min_rate::{self, Paced};
 use crate::error::HttpError;
 
-/// No body may be larger: a job is at most some hundred kilobytes with its source.
+/// Maximum size of one body. A job with its source is at most a few hundred kilobytes.
 const LONGEST: usize = 16 * 1024 * 1024;
-/// What one takes at least, with its headers.
+/// Minimum charge per request, which covers its headers.
 const LEAST: usize = 16 * 1024;
-/// What all may take together whose senders are known …
+/// Total budget of authenticated callers.
 const KNOWN: usize = 128 * 1024 * 1024;
-/// … and all others.
+/// Total budget of all other callers.
 const STRANGERS: usize = 32 * 1024 * 1024;
 
-/// Whose body it is.
+/// Selects the budget that a body is charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
-    /// Somebody who may ask something.
     Known,
-    /// Who knows.
     Stranger,
 }
 
-/// The memory for bodies. Clones are the same.
+/// Cheap to clone; clones share the budget.
 #[derive(Debug, Clone)]
 pub(crate) struct Bodies {
     known: Arc<Semaphore>,
@@ -44,14 +44,14 @@ impl Default for Bodies {
     }
 }
 
-/// The memory that a body takes, until this is dropped.
+/// Returns a body's share of the budget when dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Room(
-    #[expect(dead_code, reason = "held, not used")] Option<OwnedSemaphorePermit>,
+    #[expect(dead_code, reason = "held only to be dropped")] Option<OwnedSemaphorePermit>,
 );
 
 impl Bodies {
-    /// Reads a body to its end. One that comes too slowly, or for which there is no room, is given up.
+    /// Buffers a body. Fails if it is too large, arrives too slowly or exceeds the budget.
     pub(crate) async fn whole(
         &self,
         body: Body,
@@ -69,7 +69,7 @@ impl Bodies {
             let piece = piece.map_err(|error| unreadable(&error))?;
             let length = whole.len() + piece.len();
             if length > LONGEST {
-                return Err(unreadable(&format!("it is longer than {LONGEST} bytes")));
+                return Err(unreadable(&format!("body is longer than {LONGEST} bytes")));
             }
             if length > taken {
                 room.merge(self.take(sender, length - taken)?);
@@ -85,19 +85,19 @@ impl Bodies {
             Sender::Known => &self.known,
             Sender::Stranger => &self.strangers,
         };
-        // Who waited for room would keep what it has, and so might all.
+        // Fail instead of waiting: requests that wait while holding permits could deadlock.
         let taken = u32::try_from(bytes)
             .ok()
             .and_then(|bytes| Arc::clone(share).try_acquire_many_owned(bytes).ok());
         taken.ok_or_else(|| {
-            let text = "too much is being sent to this agent at once; try again in a moment";
+            let text = "too many request bodies in flight on this agent; retry shortly";
             HttpError::ours(Kind::Busy, text)
         })
     }
 }
 
 fn unreadable(why: &impl ToString) -> HttpError {
-    HttpError::bad_request(format!("the body could not be read: {}", why.to_string()))
+    HttpError::bad_request(format!("failed to read request body: {}", why.to_string()))
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// A body of that many MiB, which never ends where it is `open`.
+    /// Returns a body of `mib` MiB followed by `rest`.
     fn body(
         mib: usize,
         rest: impl futures::Stream<Item = io::Result<Bytes>> + Send + 'static,
@@ -124,13 +124,13 @@ mod tests {
         let first = read(16, Sender::Stranger).await.unwrap();
         let second = read(15, Sender::Stranger).await.unwrap();
         let refused = read(2, Sender::Stranger).await.unwrap_err();
-        assert!(refused.text().contains("too much is being sent"), "{}", refused.text());
+        assert!(refused.text().contains("too many request bodies in flight"), "{}", refused.text());
         let known = read(16, Sender::Known).await.unwrap();
         assert_eq!(known.0.len(), 16 << 20);
         drop(first);
         read(16, Sender::Stranger).await.unwrap();
         drop(second);
-        // What was refused has given back what it had.
+        // Rejected bodies release their permits.
         assert_eq!(bodies.strangers.available_permits(), STRANGERS);
         let refused = read(17, Sender::Known).await.unwrap_err();
         assert!(refused.text().contains("longer than 16777216 bytes"), "{}", refused.text());

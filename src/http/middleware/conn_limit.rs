@@ -1,4 +1,4 @@
-//! ◇ Who is connected: how many at once, and for how long without asking for anything.
+//! Connection limits and idle timeouts of the API listeners.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,38 +12,39 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Connections of one listener; more wait in its queue …
+/// Maximum connections per listener. Further connections wait in the accept queue.
 const MOST: usize = 2048;
-/// … and those that one machine elsewhere may have of them. Nomad: 100, which a proxy in front of it soon needs.
+/// Maximum connections per remote address. Nomad's limit of 100 is too low behind a proxy.
 const MOST_OF_ONE: usize = 256;
-/// So many are no crowd.
+/// Up to this many connections all stay on the listener's runtime.
 const FEW: usize = 2;
 
-/// How long a connection is kept on which nothing is asked.
+/// Timeouts after which an idle connection is closed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Patience {
-    /// Until the first request has come, with the handshake of TLS.
+    /// Time until the first request arrives, including the TLS handshake.
     pub(crate) first: Duration,
-    /// From the end of an answer until the next request has come.
+    /// Time from the end of a response until the next request arrives.
     pub(crate) next: Duration,
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        // Clients in Go keep a connection for 90 seconds. It is better closed by them: a request may be on its way.
+        // Go clients close idle connections after 90 seconds. Letting them close first avoids a
+        // race with a new request.
         Self { first: Duration::from_secs(10), next: Duration::from_mins(2) }
     }
 }
 
-/// Those who are connected to a listener.
+/// Limits the connections of one listener.
 #[derive(Debug, Clone)]
 pub(crate) struct Guests {
     places: Arc<Semaphore>,
-    /// How many connections each network has; none is not in it.
+    /// Connection count per remote address. Entries are removed at zero.
     of_each: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
-/// A place among them. Dropping it makes room for another.
+/// A connection slot, released on drop.
 #[derive(Debug)]
 pub(crate) struct Guest {
     _place: OwnedSemaphorePermit,
@@ -55,21 +56,22 @@ impl Guests {
         Self { places: Arc::new(Semaphore::new(MOST)), of_each: Arc::default() }
     }
 
-    /// A place, once there is one.
+    /// Waits for a free slot.
     pub(crate) async fn place(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.places).acquire_owned().await.ok()
     }
 
-    /// Whether the newest is answered by spare workers. A few are answered soonest where the log is; of a crowd a quarter stays there,
-    /// since those workers also apply what all of them write.
+    /// Returns whether the newest connection should move to the spare workers. With few
+    /// connections, latency is lowest on the runtime that owns the Raft log. With many, only a
+    /// quarter stays there, because that runtime also applies all their writes.
     pub(crate) fn is_overflow(&self) -> bool {
         let count = MOST - self.places.available_permits();
         count > FEW && !count.is_multiple_of(4)
     }
 
-    /// Takes whoever came from there; nothing when too many have.
+    /// Accepts a connection from `from`. Returns `None` if that address is at its limit.
     pub(crate) fn admit(&self, place: OwnedSemaphorePermit, from: Option<IpAddr>) -> Option<Guest> {
-        // Programs of this machine could harm it in other ways.
+        // Loopback is exempt: local programs have other ways to exhaust the host.
         let from = from.map(network).filter(|ip| !ip.is_loopback());
         if let Some(ip) = from {
             let mut of_each = self.of_each.lock().unwrap_or_else(PoisonError::into_inner);
@@ -96,7 +98,7 @@ impl Drop for Guest {
     }
 }
 
-/// What one machine has to choose from: of IPv6 that is a /64.
+/// Returns the key for the per-address limit. For IPv6 this is the /64, which one host can control.
 fn network(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(v6) if !v6.is_loopback() => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
@@ -104,15 +106,15 @@ fn network(ip: IpAddr) -> IpAddr {
     }
 }
 
-/// The requests of one connection that are being answered. Clones are the same. Locked for moments only.
+/// Tracks the in-flight requests of one connection. Clones share state. The lock is never held
+/// across an await.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Requests(Arc<Mutex<Count>>);
 
 #[derive(Debug, Default)]
 struct Count {
-    /// Those that are being answered.
     answering: usize,
-    /// When the last answer was sent.
+    /// Completion time of the last response.
     ended: Option<Instant>,
 }
 
@@ -121,13 +123,14 @@ impl Requests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Another one, until its answer is sent.
+    /// Counts a request as in flight until the guard is dropped.
     pub(crate) fn begin(&self) -> Answering {
         self.count().answering += 1;
         Answering(self.clone())
     }
 
-    /// Completes when nothing was asked for too long. It looks when that could be, and is not woken by requests: they are many.
+    /// Completes when the connection has been idle for too long. It sleeps until the earliest
+    /// possible deadline, so requests do not wake it.
     pub(crate) fn cease(&self, patience: Patience) -> impl Future<Output = ()> + Send + use<> {
         let requests = self.clone();
         async move {
@@ -151,7 +154,7 @@ impl Requests {
     }
 }
 
-/// A request that is being answered.
+/// Marks one request as in flight.
 #[derive(Debug)]
 pub(crate) struct Answering(Requests);
 
@@ -163,7 +166,7 @@ impl Drop for Answering {
     }
 }
 
-/// An answer that is being sent.
+/// A response body that keeps its request in flight until it has been sent.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) body: Body,

@@ -1,11 +1,11 @@
-//! ◇ Requests that another agent answers.
+//! Request forwarding.
 //!
 //! ```text
-//! whoever asks ──▶ any agent ──▶ a server ──▶ the leader ──▶ the node
+//! caller ──▶ any agent ──▶ a server ──▶ the leader ──▶ the node
 //! ```
 //!
-//! A request goes from left to right only, past stations that it does not need, so none goes in a circle. How it is
-//! carried is the agent's affair ([`Others`]).
+//! A request moves only from left to right and skips hops that it does not need, so it cannot loop.
+//! The agent provides the transport by implementing `Forwarder`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,110 +26,114 @@ use crate::context::Context;
 use crate::error::HttpError;
 use crate::node_api::NodeApiError;
 
-/// How long a request waits while the servers choose a leader, which takes up to two seconds. Nomad: as `rpc_hold_timeout`.
+/// Time that a request waits for a leader election, which takes up to two seconds. Equals Nomad's
+/// `rpc_hold_timeout`.
 pub const HOLD: Duration = Duration::from_secs(5);
-/// How soon it is tried again.
 const AGAIN: Duration = Duration::from_millis(50);
-/// How long other servers are asked after one that has none and waits for none: it may be cut off from two that go on.
+/// Time to keep trying other servers after one reports lost quorum. That server may be partitioned
+/// from a healthy majority.
 const ELSEWHERE: Duration = Duration::from_millis(500);
-/// Nomad: clients look for these words.
+/// Nomad's error text, which clients match.
 pub const NO_LEADER: &str = "No cluster leader";
 
-/// What an agent is to a request; it is passed on to later ones only.
+/// An agent's position in the forwarding chain. Requests are forwarded only to later positions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Station {
-    /// The agent that somebody asked.
+    /// The agent that the caller connected to.
     #[default]
     First,
-    /// A server that another agent asked.
+    /// A server that received the request from another agent.
     Server,
-    /// The leader, which another server asked.
+    /// The leader, which received the request from another server.
     Leader,
-    /// The node that the request is about.
+    /// The node that the request targets.
     Node,
 }
 
-/// Who is to answer.
+/// Destination of a forwarded request.
 #[derive(Debug, Clone)]
 pub enum Whom {
-    /// The servers: of a server its leader, of any other agent one of them.
+    /// The leader if this agent is a server, otherwise any server.
     Servers,
-    /// A node.
+    /// A specific node.
     Node(Arc<Node>),
 }
 
-/// Why a request was not answered.
+/// A failure to forward a request.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Unanswered {
-    /// For people.
+    /// Human-readable message.
     pub text: String,
-    /// Whether it was on its way: what it asked for may have been done all the same.
+    /// Whether the request was sent, in which case it may have been executed.
     pub was_sent: bool,
-    /// Whether a leader, or any server, has been waited for as long as is of use.
+    /// Whether the wait for a leader, or for any server, has already timed out.
     pub is_lost: bool,
 }
 
 impl Unanswered {
-    /// That it never was on its way.
+    /// Creates an error for a request that was never sent.
     pub fn unsent(text: impl Into<String>) -> Self {
         Self { text: text.into(), was_sent: false, is_lost: false }
     }
 }
 
-/// How it goes when servers are to vote, or not any more. For people.
+/// Human-readable progress of a change to the number of voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Grown {
-    /// What is waited for.
+    /// The step that the change is waiting for.
     Waits(String),
-    /// Who votes now.
+    /// The resulting voters.
     Done(String),
 }
 
-/// Other agents.
+/// Access to other agents: request forwarding and cluster membership operations.
 pub trait Others: fmt::Debug + Send + Sync {
-    /// Passes a request on and gives the answer as it comes. Dropping either ends it there too.
+    /// Forwards a request and returns the streamed response. Dropping the future or the response
+    /// cancels the remote request.
     fn ask(
         &self,
         whom: Whom,
         request: Request<Body>,
     ) -> BoxFuture<'_, Result<Response<Body>, Unanswered>>;
 
-    /// Changes how many servers vote, and tells how it goes until it is done. Of the leader.
+    /// Changes the number of voters and streams the progress. Leader only.
     fn grow(&self, to: usize) -> BoxStream<'static, Result<Grown, NodeApiError>>;
 
-    /// A token with which agents join until then, and the address where they do. Of a server.
+    /// Creates a join token that expires at `until`, and returns it with the address to join.
+    /// Servers only.
     fn token(&self, is_server: bool, until: Timestamp) -> Result<(String, String), NodeApiError>;
 
-    /// Whether the servers want to know who asks, as they said last.
+    /// Returns whether the servers last reported that ACLs are enabled.
     fn have_acl(&self) -> bool {
         false
     }
 
-    /// Where the servers are looked for now. Of a node that is none.
+    /// Returns the current server addresses on a client-only agent.
     fn servers(&self) -> Option<Vec<String>> {
         None
     }
 
-    /// What is wrong with another server, as this one found. Of the leader.
+    /// Returns the health problem that this server found on another server. Leader only.
     fn trouble(&self, _server: &str) -> Option<String> {
         None
     }
 
-    /// Ends this agent, whose server is a cluster of its own when it starts again. Of a server that has no leader.
+    /// Stops this agent so that it restarts as a single-server cluster. Only for a server without a
+    /// leader.
     fn recover(&self) -> Result<(), NodeApiError>;
-    /// Looks for a cluster at these addresses. Of a server that belongs to none.
+    /// Joins the cluster at these addresses. Only for a server that is not a cluster member.
     fn join(&self, addresses: Vec<String>) -> Result<(), NodeApiError>;
-    /// Finds the servers at these addresses from now on. Of a node that is none.
+    /// Replaces the server addresses of a client-only agent.
     fn turn_to(&self, addresses: Vec<String>) -> Result<(), NodeApiError>;
 }
 
-/// Whether a request may be made again when its answer was lost.
+/// Returns whether a request is safe to retry after its response was lost.
 pub fn changes_nothing<T>(request: &Request<T>) -> bool {
     *request.method() == Method::GET && !request.headers().contains_key(header::UPGRADE)
 }
 
-/// Who has to answer; nobody else when this agent can.
+/// Returns the agent that must serve the request, or `None` if this agent can.
 pub(crate) fn whom<T>(cx: &Context, request: &Request<T>, subject: &Subject) -> Option<Whom> {
     let station = request.extensions().get::<Station>().copied().unwrap_or_default();
     let own = cx.local.as_ref();
@@ -158,7 +162,7 @@ pub(crate) fn whom<T>(cx: &Context, request: &Request<T>, subject: &Subject) -> 
     may.then_some(whom)
 }
 
-/// Passes a request on, once.
+/// Forwards a request once, without retries.
 pub(crate) async fn ask(
     cx: &Context,
     whom: Whom,
@@ -168,14 +172,14 @@ pub(crate) async fn ask(
         (Some(others), whom) => others.ask(whom, request).await,
         (None, Whom::Node(node)) => {
             let id = node.id.short();
-            Err(Unanswered::unsent(format!("No path to node {id}: this agent speaks to no other")))
+            Err(Unanswered::unsent(format!("No path to node {id}: RPC is not enabled on this agent")))
         }
         (None, Whom::Servers) => Err(Unanswered::unsent(NO_LEADER)),
     }
 }
 
-/// The answer of another agent; none when this one is to answer. While the servers choose a leader it is waited for,
-/// but not long.
+/// Forwards the request if necessary and returns the response, or `None` if this agent must serve
+/// it. Retries for a limited time during a leader election.
 pub(crate) async fn elsewhere(
     cx: &Context,
     request: &Request<Bytes>,
@@ -191,7 +195,8 @@ pub(crate) async fn elsewhere(
         let is_node = matches!(whom, Some(Whom::Node(_)));
         let mut passed = request.clone().map(Body::from);
         if is_node {
-            // The node takes it for done; the servers look themselves.
+            // A node trusts forwarded requests, so authorize first. Servers authorize for
+            // themselves.
             let query = auth::admit(cx, request, request.body()).await?;
             if !auth::is_late(request, &query) {
                 passed.extensions_mut().insert(Standing::of(cx, &query).lasting());
@@ -204,7 +209,7 @@ pub(crate) async fn elsewhere(
                 Err(Unanswered { is_lost: true, ..Unanswered::unsent(text) })
             }
             Some(whom) => ask(cx, whom, passed).await,
-            // It led a moment ago, and is about to learn who does now.
+            // This server has just lost leadership and does not know the new leader yet.
             None => Err(Unanswered::unsent(NO_LEADER)),
         };
         let error = match answered {
@@ -216,7 +221,7 @@ pub(crate) async fn elsewhere(
             deadline = deadline.min(now + ELSEWHERE);
         }
         if error.was_sent && now - asked > HOLD {
-            // So long it waited for news, not for a leader.
+            // The time went into a blocking query, not into waiting for a leader.
             deadline = now + HOLD;
         }
         let may_again = !is_node
@@ -234,8 +239,8 @@ pub(crate) async fn elsewhere(
     }
 }
 
-/// Whether the state here is the newest, where that matters. What is told to be so must not have been changed by a leader that
-/// this server has not heard of.
+/// Returns whether the local state is fresh enough for the target. A consistent read must confirm
+/// that no newer leader exists.
 async fn knows_best(cx: &Context, subject: &Subject) -> bool {
     match &cx.server {
         Some(server) if cx.others.is_some() && *subject == Subject::State => {

@@ -1,4 +1,5 @@
-//! ◆ What a request is about, which tells who can answer it.
+//! Determines the target of a request, which decides the agent that must serve it.
+//! Pure: no I/O, clock or randomness.
 
 use axum::body::Bytes;
 use axum::http::Method;
@@ -8,25 +9,25 @@ use crate::body;
 use crate::query::Query;
 use crate::v1::client::MetadataRequest;
 
-/// What a request is about.
+/// The resource that a request targets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Subject {
-    /// The agent that is asked, or nothing that an agent would have to know.
+    /// The receiving agent itself, or nothing agent-specific.
     Agent,
-    /// A node, as itself.
+    /// A specific node.
     Node(NodeId),
-    /// An allocation, as its node has it.
+    /// An allocation, on the node that runs it.
     Alloc(AllocId),
-    /// How the servers are, which their leader knows best.
+    /// Server membership, for which the leader is preferred.
     Servers,
-    /// The state, also when it is a little old.
+    /// The state, where a stale read is acceptable.
     StaleState,
-    /// The newest state, or a change of it.
+    /// The current state, or a write.
     State,
 }
 
 impl Subject {
-    /// What `path`, which follows `/v1/`, is about.
+    /// Returns the target of `path`, which follows `/v1/`.
     pub(crate) fn of(method: &Method, path: &str, query: &Query, sent: &Bytes) -> Self {
         let (noun, rest) = path.split_once('/').unwrap_or((path, ""));
         match (noun, rest) {
@@ -42,7 +43,7 @@ impl Subject {
             ("allocation", _) if rest.ends_with("/checks") => {
                 Self::Alloc(rest.trim_end_matches("/checks").into())
             }
-            // A flag that cannot be read is refused by whoever answers.
+            // The handler rejects an invalid flag.
             _ if *method == Method::GET && query.flag("stale", false).unwrap_or(false) => {
                 Self::StaleState
             }
@@ -54,7 +55,7 @@ impl Subject {
         let mut parts = path.splitn(3, '/');
         match (parts.next().unwrap_or_default(), parts.next(), parts.next()) {
             ("fs", Some(_), Some(id)) | ("allocation", Some(id), _) => Self::Alloc(id.into()),
-            // Nomad: whose metadata changes stands in the body.
+            // Nomad takes the node ID of a metadata update from the body.
             ("metadata", None, None) if *method != Method::GET => {
                 let request = body::decode::<MetadataRequest>(sent).unwrap_or_default();
                 match request.node_id.as_str() {

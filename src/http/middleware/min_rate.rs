@@ -1,5 +1,5 @@
-//! ◇ A body without a limit of its length still has one of its patience: who sends next to nothing has gone, or means no
-//! good, and would hold a connection and half an upload for ever.
+//! Minimum transfer rate for request bodies. Without it, a stalled or malicious client could hold a
+//! connection and a partial upload forever.
 
 use std::io;
 use std::time::Duration;
@@ -8,17 +8,17 @@ use axum::body::Bytes;
 use futures::{Stream, StreamExt as _};
 use stead_sys::clock;
 
-/// What must come in [`Pace::within`].
+/// At least `bytes` must arrive in each period of `within`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pace {
     pub(crate) bytes: usize,
     pub(crate) within: Duration,
 }
 
-/// Slower than any line that an image is sent over.
+/// Slower than any link that could realistically carry an image.
 pub(crate) const UPLOAD: Pace = Pace { bytes: 64 * 1024, within: Duration::from_mins(1) };
 
-/// A body that is given up when it comes too slowly. Time in which nobody asks for more does not count.
+/// A body that fails if it arrives too slowly. Only time spent waiting for data counts.
 pub(crate) struct Paced<S> {
     body: S,
     pace: Pace,
@@ -31,12 +31,12 @@ impl<S: Stream<Item = io::Result<Bytes>> + Unpin> Paced<S> {
         Self { body, pace, missing: pace.bytes, left: pace.within }
     }
 
-    /// The next piece; an error of kind `TimedOut` when too little came for too long.
+    /// Returns the next chunk, or a `TimedOut` error if the rate is too low.
     pub(crate) async fn next(&mut self) -> Option<io::Result<Bytes>> {
         let asked = clock::monotonic();
         let Ok(piece) = tokio::time::timeout(self.left, self.body.next()).await else {
             let Pace { bytes, within } = self.pace;
-            let text = format!("less than {bytes} bytes came in {} s", within.as_secs());
+            let text = format!("upload too slow: received less than {bytes} bytes in {} s", within.as_secs());
             return Some(Err(io::Error::new(io::ErrorKind::TimedOut, text)));
         };
         self.left = self.left.saturating_sub(asked.elapsed());
@@ -49,7 +49,7 @@ impl<S: Stream<Item = io::Result<Bytes>> + Unpin> Paced<S> {
         piece
     }
 
-    /// What is left of the body, at any pace.
+    /// Returns the rest of the body, without the rate check.
     pub(crate) fn into_inner(self) -> S {
         self.body
     }
@@ -61,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    #[expect(clippy::unnecessary_wraps, reason = "as a body gives it")]
+    #[expect(clippy::unnecessary_wraps, reason = "matches the item type of a body stream")]
     fn piece(length: usize) -> io::Result<Bytes> {
         Ok(Bytes::from(vec![0; length]))
     }

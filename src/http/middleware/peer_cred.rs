@@ -1,11 +1,11 @@
-//! ◇ Who is at the other end of a connection, when that is a program of this machine.
+//! Identifies the local process at the other end of a loopback TCP connection.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use tokio::net::TcpStream;
 
-/// The two ends of a connection.
+/// The peer and local addresses of a connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Caller {
     other: SocketAddr,
@@ -13,19 +13,17 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Whoever made the connection.
     pub(crate) fn of(stream: &TcpStream) -> Option<Self> {
         let (other, own) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
         Some(Self { other, own })
     }
 
-    /// From where it is.
     pub(crate) fn address(&self) -> IpAddr {
         self.other.ip()
     }
 
-    /// Whether it is root on this machine, and not in a container that shares the machine's network: the kernel says whose
-    /// the other end is (proc(5), `/proc/net/tcp`).
+    /// Returns whether the peer is root on this host, and not in a container that shares the host
+    /// network. The socket's owner comes from `/proc/net/tcp`; see proc(5).
     pub(crate) fn is_root(&self) -> bool {
         if !self.other.ip().is_loopback() {
             return false;
@@ -37,14 +35,14 @@ impl Caller {
     }
 }
 
-/// Whose a socket is.
+/// The owner and inode of a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Owner {
     uid: u32,
     inode: u64,
 }
 
-/// Finds the socket with these ends.
+/// Finds the socket with these addresses in a `/proc/net/tcp` table.
 fn owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<Owner> {
     let (local, remote) = (place(local), place(remote));
     table.lines().find_map(|line| {
@@ -57,7 +55,7 @@ fn owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<Owner> {
     })
 }
 
-/// Whether a process with this socket lives among the machine's own processes, not in a pid namespace below them.
+/// Returns whether a process in this agent's PID namespace has the socket open.
 fn is_seen(socket: u64) -> bool {
     let own = namespace(Path::new("/proc/self"));
     let name = PathBuf::from(format!("socket:[{socket}]"));
@@ -75,7 +73,7 @@ fn namespace(process: &Path) -> Option<PathBuf> {
     std::fs::read_link(process.join("ns/pid")).ok()
 }
 
-/// As the kernel prints it: words of four bytes in the machine's own order.
+/// Formats an address as in `/proc/net/tcp`: 32-bit words in native byte order.
 fn place(address: SocketAddr) -> String {
     let word = |bytes: &[u8]| {
         let bytes = bytes.try_into().unwrap_or_default();

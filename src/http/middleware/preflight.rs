@@ -1,9 +1,10 @@
-//! ◆ What is answered before a route is looked for: paths that lead elsewhere, methods that no route has,
-//! and browsers that ask whether they may.
+//! Responses that need no route: redirects, unsupported methods and CORS preflight.
 //!
-//! Nomad: `/` leads to the interface, a path with doubled slashes to its clean form, and three nouns
-//! without a slash to themselves with one. Only routes that the interface calls on other agents answer
-//! browsers from elsewhere; anything else refuses `OPTIONS`, and everything refuses `HEAD`.
+//! As in Nomad, `/` redirects to the UI, an unclean path to its clean form, and three paths to
+//! themselves with a trailing slash. CORS is enabled only for the routes that the UI calls on other
+//! agents. Other routes reject `OPTIONS`, and all routes reject `HEAD`.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
@@ -11,7 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 
 use crate::error::HttpError;
 
-/// An answer that needs no route.
+/// Returns the response if the request needs no routing.
 pub(crate) fn answer(request: &Request<Body>, path: &str) -> Option<Response> {
     if let Some(place) = elsewhere(path) {
         return Some(redirect(&place, request.uri().query()));
@@ -23,18 +24,18 @@ pub(crate) fn answer(request: &Request<Body>, path: &str) -> Option<Response> {
     }
 }
 
-/// Whether the answer says that a page from anywhere may read it.
+/// Returns whether the response gets CORS headers.
 pub(crate) fn origin(request: &Request<Body>, path: &str) -> bool {
     request.headers().contains_key(header::ORIGIN)
         && methods(path).is_some_and(|methods| methods.contains(&request.method().as_str()))
 }
 
-/// What an answer at `path` depends on beside its path.
+/// Returns the `Vary` header for `path`.
 pub(crate) fn vary(path: &str) -> &'static str {
     if methods(path).is_some() { "Origin" } else { "Accept-Encoding" }
 }
 
-/// Says so.
+/// Adds the CORS headers if `origin` is true.
 pub(crate) fn allow(headers: &mut HeaderMap, origin: bool) {
     if !origin {
         return;
@@ -53,7 +54,7 @@ fn with_vary(mut response: Response, vary: &'static str) -> Response {
     response
 }
 
-/// A browser asks whether it may.
+/// Responds to a CORS preflight request.
 fn asked(headers: &HeaderMap, path: &str) -> Response {
     let wanted = headers.get(header::ACCESS_CONTROL_REQUEST_METHOD);
     let (Some(methods), Some(wanted)) = (methods(path), wanted) else {
@@ -73,7 +74,7 @@ fn asked(headers: &HeaderMap, path: &str) -> Response {
     with_vary(response, "Origin, Access-Control-Request-Method, Access-Control-Request-Headers")
 }
 
-/// The methods that browsers may use from elsewhere.
+/// Returns the methods allowed cross-origin on `path`.
 fn methods(path: &str) -> Option<&'static [&'static str]> {
     const READ: &[&str] = &["GET", "HEAD"];
     const WRITE: &[&str] = &["HEAD", "GET", "PUT", "DELETE"];
@@ -90,7 +91,7 @@ fn methods(path: &str) -> Option<&'static [&'static str]> {
     read.then_some(READ)
 }
 
-/// Where a path leads that is not one of ours.
+/// Returns the redirect location for `path`, if any.
 fn elsewhere(path: &str) -> Option<String> {
     match path {
         "/" => return Some("/ui/".to_owned()),
@@ -109,7 +110,7 @@ fn elsewhere(path: &str) -> Option<String> {
         }
     }
     let tail = if path.ends_with('/') && !clean.is_empty() { "/" } else { "" };
-    // Browsers take `/\evil.example` for another host.
+    // Browsers treat `/\evil.example` as another host.
     Some(format!("/{}{tail}", clean.join("/").replace('\\', "%5C")))
 }
 

@@ -1,4 +1,5 @@
-//! ◇ Whether somebody who listens for long may still hear what it could when it came.
+//! Re-checks the ACL token of a long-lived stream every 5 seconds, and closes the stream when
+//! access is revoked.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,12 +15,12 @@ use super::auth;
 use crate::context::Context;
 use crate::query::{Asker, Query};
 
-/// How often it is looked at while nothing is said.
 const LOOK: Duration = Duration::from_secs(5);
-/// How soon again when it seems to have ended.
+/// Delay before a failed check is confirmed.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// How long somebody may go on talking to a task. Clones are the same, and one of them can wait for it.
+/// Signals that the caller of a forwarded stream has lost access. Clones share one future, which
+/// only one of them can await.
 #[derive(Clone)]
 pub struct Lasting(Arc<Mutex<Option<BoxFuture<'static, ()>>>>);
 
@@ -30,7 +31,7 @@ impl std::fmt::Debug for Lasting {
 }
 
 impl Lasting {
-    /// Completes when that is over.
+    /// Completes when access is revoked.
     pub async fn over(self) {
         let over = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         match over {
@@ -40,20 +41,20 @@ impl Lasting {
     }
 }
 
-/// What somebody was allowed when its request came.
+/// The ACL that a caller had when its stream was opened.
 #[derive(Clone)]
 pub(crate) struct Standing {
     query: Query,
-    /// Set when that can change.
+    /// `None` if the ACL cannot change.
     rights: Option<Rights>,
 }
 
-/// Who knows what somebody may do.
+/// The place where tokens are resolved.
 #[derive(Clone)]
 enum Rights {
-    /// This agent.
+    /// This agent's server.
     Here(Server),
-    /// The servers, of which it is none: they are asked whether this may be done.
+    /// The remote servers, through an authorization query for this URI.
     There(Box<Context>, Uri),
 }
 
@@ -66,14 +67,15 @@ impl Rights {
             }
             Self::There(cx, uri) => match auth::asked(cx, uri, token).await {
                 Ok(known) => known == *access,
-                // Servers that are away for a while end nothing.
+                // Unreachable servers do not close the stream.
                 Err(error) => !error.is_denial(),
             },
         }
     }
 }
 
-/// Whether it is root on this machine, or what another agent has looked at: they show no token.
+/// Returns whether the caller is local root or was authorized by another agent. Neither has a token
+/// to re-check.
 fn is_vouched(query: &Query) -> bool {
     let Asker { access, token, .. } = query.asker();
     *access == Access::Everything && token.reveal().is_empty()
@@ -85,7 +87,7 @@ impl Standing {
         Self { query: query.clone(), rights: rights.map(Rights::Here) }
     }
 
-    /// The same for who asks for `uri`, on an agent that may be no server.
+    /// Like `new`, but also works on a client-only agent by querying the servers about `uri`.
     pub(crate) fn of_guest(cx: &Context, query: &Query, uri: &Uri) -> Self {
         if cx.server.is_some() || cx.others.is_none() || is_vouched(query) {
             return Self::of(cx, query);
@@ -94,19 +96,20 @@ impl Standing {
         Self { query: query.clone(), rights: Some(rights) }
     }
 
-    /// Whether it is as it was: its token may have run out, or a policy changed.
+    /// Returns whether the ACL is unchanged. The token may have expired, or a policy may have
+    /// changed.
     pub(crate) async fn lasts(&self) -> bool {
         let Some(rights) = &self.rights else { return true };
         let Asker { access, token, .. } = self.query.asker();
         if rights.are(access, token.reveal()).await {
             return true;
         }
-        // A server that does not lead may hear of a new token a moment later than whoever got it.
+        // A follower may not have replicated a new token yet.
         tokio::time::sleep(AGAIN).await;
         rights.are(access, token.reveal()).await
     }
 
-    /// Completes when it has ended; where nothing can change, never.
+    /// Completes when access is revoked. Never completes if the ACL cannot change.
     pub(crate) async fn over(self) {
         if self.rights.is_none() {
             std::future::pending::<()>().await;
@@ -116,12 +119,12 @@ impl Standing {
         }
     }
 
-    /// For a connection to a task that passes through this agent.
+    /// Converts to the expiry signal of a stream that this agent forwards to a node.
     pub(crate) fn lasting(self) -> Lasting {
         Lasting(Arc::new(Mutex::new(Some(self.over().boxed()))))
     }
 
-    /// Ends an answer that is on its way when who gets it may not have it any more.
+    /// Wraps a response so that its body fails when the caller loses access.
     pub(crate) fn guard(self, response: Response<Body>) -> Response<Body> {
         if self.rights.is_none() {
             return response;
@@ -136,12 +139,13 @@ impl Standing {
                     () = &mut over => None,
                     piece = pieces.next() => Some(piece),
                 };
-                // No piece waits for servers that are elsewhere.
+                // Check each chunk only if that needs no round trip to remote servers.
                 let is_here = matches!(standing.rights, Some(Rights::Here(_)));
                 let piece = if is_here && !standing.lasts().await { None } else { piece };
                 let Some(piece) = piece else {
-                    // Whoever reads must not take it for the end of what there is.
-                    let over = axum::Error::new("the right to read this has ended");
+                    // Abort with an error, so that the client does not mistake this for the end of
+                    // the data.
+                    let over = axum::Error::new("permission to read this stream has expired or was revoked");
                     return Some((Err(over), None));
                 };
                 Some((piece?, Some((pieces, over, standing))))

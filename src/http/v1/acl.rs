@@ -1,6 +1,7 @@
-//! ◇ `/v1/acl/…`: policies, roles and tokens. `acl_tokens.rs` has the tokens.
+//! `/v1/acl/…`: policies and roles. Tokens are in `acl_tokens`.
 //!
-//! Whoever has no management token sees what is its own: the table of rights lets everybody in here to read.
+//! The read routes require no permission. Their handlers show a client token only its own policies
+//! and roles.
 
 use axum::body::Bytes;
 use axum::http::Method;
@@ -19,7 +20,6 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body};
 
-/// `/v1/acl/…`.
 pub(crate) async fn route(
     cx: &Context,
     method: &Method,
@@ -51,7 +51,7 @@ pub(crate) async fn route(
     }
 }
 
-/// Nomad: what an agent without access control says.
+/// Returns Nomad's response when ACLs are disabled.
 fn off(path: &str, query: &Query) -> Answer {
     match path {
         "policy/self" => Err(HttpError::of(Kind::Denied, "Permission denied")),
@@ -60,7 +60,7 @@ fn off(path: &str, query: &Query) -> Answer {
     }
 }
 
-/// Nomad: what the servers refuse of these is the request's fault, but for a role that is not there.
+/// Maps a server error. As in Nomad, an invalid ACL object is a 400.
 pub(crate) fn refused(error: ServerError) -> HttpError {
     match error.kind() {
         Kind::Invalid => HttpError::bad_request(error.to_string()),
@@ -68,7 +68,7 @@ pub(crate) fn refused(error: ServerError) -> HttpError {
     }
 }
 
-/// Whether who asks has a policy.
+/// Returns whether the caller's token has the policy.
 fn holds(query: &Query, name: &str) -> bool {
     match &query.asker().access {
         Access::Everything => true,
@@ -76,7 +76,7 @@ fn holds(query: &Query, name: &str) -> bool {
     }
 }
 
-/// A policy in a list.
+/// Returns the list stub of a policy.
 fn stub(policy: &AclPolicy) -> Value {
     json!({
         "Name": policy.name,
@@ -100,7 +100,7 @@ async fn policies(cx: &Context, query: &Query) -> Answer {
     .await
 }
 
-/// Nomad: null when there is none.
+/// Lists the caller's policies. As in Nomad, the response is null if there are none.
 async fn own_policies(cx: &Context, query: &Query) -> Answer {
     blocking_query::value(cx, query, &[Topic::Table(Table::AclPolicies)], |state| {
         let own = match &query.asker().access {
@@ -139,7 +139,7 @@ async fn policy(cx: &Context, method: &Method, query: &Query, name: &str, sent: 
     }
 }
 
-/// With the fields that Nomad's parser leaves behind.
+/// Returns the full policy, including the fields that Nomad's HCL parser adds.
 fn whole(policy: &AclPolicy) -> Value {
     let mut shown = view::value(policy);
     shown["RulesJSON"]["Raw"] = policy.source.clone().into();
@@ -160,17 +160,17 @@ async fn put_policy(cx: &Context, name: &str, sent: &Bytes) -> Answer {
     changed(cx, AclChange::PutPolicy(Box::new(policy))).await.map(response::done)
 }
 
-/// Makes a change and gives its index.
+/// Applies an ACL change and returns its Raft index.
 pub(crate) async fn changed(cx: &Context, change: AclChange) -> Result<Index, HttpError> {
     cx.server()?.change_acl(change).await.map_err(refused)
 }
 
-/// Whether who asks has a role: management sees all, others those whose policies they have.
+/// Returns whether the caller may see a role, which requires having all of its policies.
 fn sees_role(query: &Query, role: &AclRole) -> bool {
     role.policies.iter().all(|link| holds(query, &link.name))
 }
 
-/// A role with those of its policies that are there. Nomad: one that was deleted is not told of.
+/// Returns a role without its deleted policies, as Nomad does.
 fn role_value(state: &State, role: &AclRole) -> Value {
     let mut role = role.clone();
     role.policies.retain(|link| state.acl_policy(&link.name).is_some());
@@ -196,7 +196,7 @@ async fn role(cx: &Context, method: &Method, query: &Query, id: &str, sent: &Byt
                 Some(name) => state.acl_role_named(name).cloned(),
                 None => state.acl_role(id).cloned(),
             };
-            // Who may not see it is told what is said of one that is not there.
+            // A role that the caller may not see is reported as not found.
             let missing = "ACL role not found";
             let topic = Topic::Table(Table::AclRoles);
             blocking_query::object(cx, query, &[topic], missing, |state| {

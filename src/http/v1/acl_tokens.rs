@@ -1,4 +1,5 @@
-//! ◇ `/v1/acl/token…` and `/v1/acl/bootstrap`: tokens. Their secrets are told to management and to whoever shows them.
+//! `/v1/acl/token…` and `/v1/acl/bootstrap`. A token's secret is returned only to management tokens
+//! and to the token itself.
 
 use axum::body::Bytes;
 use axum::http::Method;
@@ -18,15 +19,15 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body};
 
-/// `PUT /v1/acl/bootstrap`.
+/// Body of `PUT /v1/acl/bootstrap`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct BootstrapRequest {
-    /// The secret that the token is to have.
+    /// Secret of the new token. Generated if empty.
     bootstrap_secret: Secret,
 }
 
-/// Makes the first token of an operator.
+/// Creates the first management token.
 pub(crate) async fn bootstrap(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
     let BootstrapRequest { bootstrap_secret: chosen } = body::decode_or_default(sent)?;
     if !chosen.reveal().is_empty() && !is_uuid(chosen.reveal()) {
@@ -53,7 +54,7 @@ fn is_uuid(text: &str) -> bool {
     parts == [8, 4, 4, 4, 12] && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
 }
 
-/// Of what may change; a secret leaves no trace in it.
+/// Hashes the mutable fields. The secret is not included.
 fn hash(token: &AclToken) -> String {
     crud::hash(&json!([token.name, token.kind, token.policies, token.roles, token.global]))
 }
@@ -73,7 +74,7 @@ pub(crate) async fn route(
         "tokens" => return Err(HttpError::method()),
         "token/self" if *method == Method::GET => return own(cx, query).await,
         "token/onetime" | "token/onetime/exchange" => {
-            return Err(HttpError::later("a token that is used once"));
+            return Err(HttpError::later("one-time tokens"));
         }
         "token/" => return Err(HttpError::bad_request("Missing Token Accessor")),
         _ => {}
@@ -89,7 +90,7 @@ pub(crate) async fn route(
     }
 }
 
-/// With the names that its roles have now, and without those that are gone.
+/// Returns a token with the current names of its roles and without deleted roles.
 fn whole(state: &State, token: &AclToken) -> Value {
     let roles = state.roles_of(token).into_iter();
     let roles = roles.map(|role| RoleLink { id: role.id.clone(), name: role.name.clone() });
@@ -117,7 +118,7 @@ async fn list(cx: &Context, query: &Query) -> Answer {
     .await
 }
 
-/// A token that is none: that of somebody who showed nothing.
+/// Responds with a placeholder token, for a caller without a token.
 pub(crate) fn nobody(query: &Query, accessor: &str, name: &str, policies: &[&str]) -> Answer {
     let token = AclToken {
         accessor_id: accessor.to_owned(),
@@ -128,7 +129,7 @@ pub(crate) fn nobody(query: &Query, accessor: &str, name: &str, policies: &[&str
     response::indexed(query, 1, &token)
 }
 
-/// The one that was shown. Nomad: that of a task is none of these.
+/// Returns the caller's token. As in Nomad, a workload identity is not found.
 async fn own(cx: &Context, query: &Query) -> Answer {
     let secret = query.asker().token.reveal();
     if secret.is_empty() {
@@ -145,12 +146,13 @@ async fn own(cx: &Context, query: &Query) -> Answer {
     .await
 }
 
-/// The one that no state knows: it follows from the servers' own key.
+/// Describes the management token that is derived from the server key and is not stored in the
+/// state.
 fn of_root(secret: &str) -> AclToken {
     AclToken {
         accessor_id: "root".to_owned(),
         secret_id: secret.to_owned().into(),
-        name: "Token of whoever is root on a server".to_owned(),
+        name: "Derived management token (root on a server)".to_owned(),
         kind: TokenType::Management,
         global: true,
         ..AclToken::default()
@@ -173,7 +175,7 @@ async fn one(cx: &Context, query: &Query, accessor: &str) -> Answer {
     .await
 }
 
-/// Makes a token, or changes the one that the path names.
+/// Creates a token, or updates the token that the path names.
 async fn put(cx: &Context, acl: &Acl, query: &Query, accessor: &str, sent: &Bytes) -> Answer {
     let sent: TokenRequest = body::decode(sent)?;
     if !accessor.is_empty() && sent.accessor_id != accessor {

@@ -1,4 +1,4 @@
-//! ◇ `/v1/agent/…`, `/v1/status/…`, `/v1/regions`, `/v1/system/…`: what an agent says and does for itself.
+//! `/v1/agent/…`, `/v1/status/…`, `/v1/regions` and `/v1/system/…`.
 
 use axum::body::{Body, Bytes};
 use axum::http::{Method, header};
@@ -33,7 +33,7 @@ pub(crate) async fn agent(cx: &Context, method: &Method, path: &str, query: &Que
         ("monitor/export", &Method::GET) => {
             Err(HttpError::bad_request("Either -service-name or -on-disk must be set"))
         }
-        // Nomad: without a key for the gossip between servers there is nothing to list or to change.
+        // Nomad's response when gossip encryption is disabled.
         (path, _) if path.starts_with("keyring/") => {
             Err(HttpError::of(stead_sys::error::Kind::Internal, "1/1 nodes reported failure"))
         }
@@ -51,7 +51,7 @@ fn denied() -> HttpError {
     HttpError::of(stead_sys::error::Kind::Denied, "Permission denied")
 }
 
-/// What the agent logs from now on: Nomad's frames, or the bare lines with `plain`.
+/// Streams the agent's log as Nomad's frames, or as raw lines with `?plain`.
 fn monitor(cx: &Context, query: &Query) -> Answer {
     let level = query.given("log_level").unwrap_or("info");
     let Ok(least) = level.parse::<tracing::Level>() else {
@@ -59,7 +59,7 @@ fn monitor(cx: &Context, query: &Query) -> Answer {
     };
     super::client::check_node(cx, query)?;
     if query.given("server_id").is_some_and(|id| id != "leader") {
-        return Err(HttpError::later("following the log of a server other than the `leader`"));
+        return Err(HttpError::later("monitoring a server other than `leader`"));
     }
     let plain = query.flag("plain", false)?;
     let as_json = query.flag("log_json", false)?;
@@ -78,7 +78,7 @@ fn monitor(cx: &Context, query: &Query) -> Answer {
     Ok(super::client::framed(frames, "application/json"))
 }
 
-/// A line of the log as Nomad's loggers write it in JSON. One that the agent logs as JSON stays as it is.
+/// Converts a log line to Nomad's JSON log format. A line that is already JSON is unchanged.
 fn entry(line: &Bytes) -> Bytes {
     let text = String::from_utf8_lossy(line);
     let parts = text.trim_end().split_once(' ').and_then(|(time, rest)| {
@@ -91,7 +91,7 @@ fn entry(line: &Bytes) -> Bytes {
     Bytes::from(format!("{entry}\n"))
 }
 
-/// How many evaluations are worked on at once.
+/// Returns the scheduler worker configuration.
 fn schedulers(cx: &Context, query: &Query) -> Answer {
     let members = cx.facts.members();
     let name = |field: &str| members[field].as_str().unwrap_or_default().to_owned();
@@ -127,7 +127,7 @@ fn health(cx: &Context, query: &Query) -> Answer {
     if healthy {
         return response::plain(query, &health);
     }
-    // Nomad: an agent that is not well answers 500 with the same JSON as text.
+    // As in Nomad, an unhealthy agent responds 500 with the same JSON as plain text.
     Err(HttpError::of(stead_sys::error::Kind::Internal, health.to_string()))
 }
 
@@ -169,7 +169,7 @@ mod tests {
         let line = Bytes::from("2026-12-20T21:12:17.144824Z  INFO stead::agent::run: it runs\n");
         let told = r#"{"@level":"info","@message":"stead::agent::run: it runs","@timestamp":"2026-12-20T21:12:17.144824Z"}"#;
         assert_eq!(entry(&line), format!("{told}\n"));
-        for other in ["{\"level\":\"INFO\"}\n", "(3 lines came faster than they were read)\n", "\n"]
+        for other in ["{\"level\":\"INFO\"}\n", "(3 log lines dropped: the reader is too slow)\n", "\n"]
         {
             assert_eq!(entry(&Bytes::from(other)), other);
         }

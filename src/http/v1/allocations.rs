@@ -1,4 +1,4 @@
-//! ◇ `/v1/allocations` and `/v1/allocation/:id`.
+//! `/v1/allocations` and `/v1/allocation/<id>`.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// Nomad: ids are bytes, so a prefix of an odd length or with another character is an error.
+/// Validates a UUID prefix. Nomad decodes it to bytes, so an odd length or a non-hex character is
+/// an error.
 pub(crate) fn check_prefix(noun: &str, prefix: &str) -> Result<(), HttpError> {
     let digits = prefix.chars().filter(|c| *c != '-').collect::<String>();
     let why = if digits.len() > 32 {
@@ -31,7 +32,7 @@ pub(crate) fn check_prefix(noun: &str, prefix: &str) -> Result<(), HttpError> {
     Err(lookup_failed(noun, &why))
 }
 
-/// Nomad: an id that is not whole is refused before anything is looked up.
+/// Validates a full UUID. Nomad rejects a partial ID before the lookup.
 pub(crate) fn check_id(noun: &str, id: &str) -> Result<(), HttpError> {
     if id.len() == 36 {
         return check_prefix(noun, id);

@@ -1,7 +1,7 @@
-//! ◇ `/v1/operator/autopilot/…`: how the servers are, and what counts as well.
+//! `/v1/operator/autopilot/…`: server health and its thresholds.
 //!
-//! Nomad gives servers their vote by itself; here that is a person's decision (`operator grow`), so of its settings only those
-//! have an effect that say who is well.
+//! Nomad promotes servers to voters automatically. In stead the operator does that with
+//! `operator grow`, so only the health thresholds have an effect.
 
 use std::time::Duration;
 
@@ -22,13 +22,13 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// The key of the one row of these settings.
+/// Key of the single configuration row.
 const KEY: &str = "default";
 
-/// Nomad's settings and their defaults.
+/// Nomad's autopilot configuration, with its defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_excessive_bools, reason = "Nomad's names")]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors Nomad's fields")]
 struct Settings {
     cleanup_dead_servers: bool,
     last_contact_threshold: String,
@@ -100,15 +100,15 @@ async fn set_config(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
     }
 }
 
-/// What its leader found to be wrong with a server that answers.
+/// Returns the problem that the leader's health probe found on a reachable server.
 fn trouble(cx: &Context, server: &str) -> Option<String> {
     cx.others.as_ref()?.trouble(server)
 }
 
-/// How the servers are, each with whether it is well.
+/// Each server's status, with whether it is healthy.
 struct Judged {
     servers: Vec<(ServerHealth, bool)>,
-    /// How many voters the cluster can lose.
+    /// Number of voters that can fail without losing quorum.
     tolerance: usize,
 }
 
@@ -118,7 +118,7 @@ impl Judged {
     }
 }
 
-/// Whether all servers are well, and how many of them the cluster can lose.
+/// Returns whether all servers are healthy, and the failure tolerance.
 pub(crate) fn verdict(cx: &Context) -> Result<(bool, usize), HttpError> {
     let judged = judge(cx)?;
     Ok((judged.is_healthy(), judged.tolerance))
@@ -127,10 +127,10 @@ pub(crate) fn verdict(cx: &Context) -> Result<(bool, usize), HttpError> {
 fn judge(cx: &Context) -> Result<Judged, HttpError> {
     let settings: Settings = serde_json::from_value(config(cx)?).unwrap_or_default();
     let patience = duration::parse(&settings.last_contact_threshold).map(Nanos::to_std);
-    // A sign of life comes every quarter of a second.
+    // Raft heartbeats are sent every 250 ms, so a lower threshold would flap.
     let patience = patience.unwrap_or_default().max(Duration::from_secs(1));
     let raft = cx.server()?.raft();
-    // Of the others it is not known how their disks are.
+    // Only this server's disk is checked here.
     let full = raft.disk_trouble().map(|_| raft.id().to_string());
     let is_well = |one: &ServerHealth| {
         let is_heard = one.silence.is_some_and(|silence| silence <= patience);
@@ -152,7 +152,7 @@ fn judge(cx: &Context) -> Result<Judged, HttpError> {
     Ok(Judged { servers, tolerance })
 }
 
-/// Nomad: when not all are well, the same answer with 429.
+/// As in Nomad, the status is 429 with the same body if any server is unhealthy.
 fn health(cx: &Context, query: &Query) -> Answer {
     let judged = judge(cx)?;
     let is_healthy = judged.is_healthy();

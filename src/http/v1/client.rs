@@ -1,4 +1,4 @@
-//! ◇ `/v1/client/…`: files, logs, statistics and doings of a node.
+//! `/v1/client/…`: files, logs, statistics and allocation control on a node.
 
 use std::time::Duration;
 
@@ -25,46 +25,45 @@ use crate::node_api::{
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// `PUT /v1/client/allocation/<id>/restart`.
+/// Body of `PUT /v1/client/allocation/<id>/restart`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct RestartRequest {
-    /// The task; empty for all that run.
+    /// Empty for all running tasks.
     task_name: String,
-    /// Also those that have ended.
+    /// Also restart tasks that have exited.
     all_tasks: bool,
 }
 
-/// `PUT /v1/client/allocation/<id>/signal`.
+/// Body of `PUT /v1/client/allocation/<id>/signal`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct SignalRequest {
-    /// The task; empty for all.
+    /// Empty for all tasks.
     task: String,
-    /// The signal.
     signal: String,
 }
 
-/// `PUT /v1/client/metadata`.
+/// Body of `PUT /v1/client/metadata`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct MetadataRequest {
-    /// The node; empty for the one that is asked.
+    /// Empty for the agent's own node.
     #[serde(rename = "NodeID")]
     pub(crate) node_id: String,
-    /// What changes.
+    /// Keys to set or delete.
     #[serde(deserialize_with = "stead_model::go_json::deserialize")]
     meta: MetaChange,
 }
 
-/// No frame holds more.
+/// Maximum data bytes in one frame.
 const MAX_FRAME: usize = 64 * 1024;
 
 fn failed(error: &NodeApiError) -> HttpError {
     HttpError::of(error.kind, error.text.clone())
 }
 
-/// What follows `/v1/client/`.
+/// Dispatches the path after `/v1/client/`.
 pub(crate) async fn route(
     cx: &Context,
     method: &Method,
@@ -105,7 +104,7 @@ pub(crate) async fn route(
             response::plain(query, &ask_node(cx, NodeRequest::Metadata(request.meta)).await?)
         }
         ("stats" | "gc" | "metadata", _) => Err(HttpError::method()),
-        ("identity" | "identity/renew", _) => Err(HttpError::later("a node's signed identity")),
+        ("identity" | "identity/renew", _) => Err(HttpError::later("node identity")),
         _ => Err(HttpError::nowhere()),
     }
 }
@@ -138,7 +137,8 @@ fn check_keys(change: &MetaChange) -> Result<(), HttpError> {
     }
 }
 
-/// Whether the node that is named, if one is, is this one: any other that is known was asked itself.
+/// Fails if `?node_id=` names another node. Requests for other known nodes have already been
+/// forwarded.
 pub(crate) fn check_node(cx: &Context, query: &Query) -> Result<(), HttpError> {
     check_known(cx, query.text("node_id"))
 }
@@ -154,7 +154,7 @@ fn check_known(cx: &Context, id: &str) -> Result<(), HttpError> {
     Err(HttpError::of(Kind::Internal, format!("Unknown node {id}")))
 }
 
-/// The allocation with that id. Nomad: an id that is not whole is refused before anything is looked up.
+/// Validates an allocation ID. As in Nomad, a partial ID is rejected before the lookup.
 fn alloc_id(cx: &Context, id: &str) -> Result<AllocId, HttpError> {
     if id.is_empty() {
         return Err(HttpError::bad_request("must provide a valid alloc id"));
@@ -171,7 +171,7 @@ fn alloc_id(cx: &Context, id: &str) -> Result<AllocId, HttpError> {
 
 async fn files(cx: &Context, method: &Method, what: &str, id: &str, query: &Query) -> Answer {
     if !matches!(what, "ls" | "stat" | "cat" | "readat" | "stream" | "logs") {
-        // Nomad: so it is, 404 with the text of 405.
+        // Nomad responds 404 with the text of a 405 here.
         return Err(HttpError::not_found("Invalid method"));
     }
     if *method != Method::GET {
@@ -201,7 +201,7 @@ fn file_name(query: &Query) -> Result<String, String> {
     query.given("path").map(str::to_owned).ok_or_else(|| "must provide a file name".to_owned())
 }
 
-/// Nomad: the words of Go's standard library.
+/// Parses an integer, with Go's error text.
 fn whole_number(what: &str, text: &str) -> Result<i64, String> {
     text.parse().map_err(|_| {
         format!("error parsing {what}: strconv.ParseInt: parsing \"{text}\": invalid syntax")
@@ -216,14 +216,14 @@ fn part(query: &Query) -> Result<ReadRequest, String> {
     Ok(ReadRequest::File { path, offset: u64::try_from(offset).unwrap_or_default(), limit })
 }
 
-/// Nomad: what goes wrong while a file is read is told as the body of a 200.
+/// As in Nomad, an error while reading a file is returned as the body of a 200.
 async fn read(cx: &Context, alloc: AllocId, part: Result<ReadRequest, String>) -> Answer {
     let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
     let request = match part {
         Ok(request) => request,
         Err(text) => return Ok((kind, text).into_response()),
     };
-    // A task wrote it: a browser must not take it for a page of the agent.
+    // The content is untrusted task output. A browser must not render it as a page of the agent.
     let careful = [
         (header::CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'; sandbox"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -303,14 +303,15 @@ async fn logs(cx: &Context, alloc: AllocId, query: &Query) -> Answer {
     Ok(framed(frames(pieces), "application/json"))
 }
 
-/// Frames on their way.
+/// A stream of encoded frames.
 type Frames = BoxStream<'static, LocalResult<Bytes>>;
 
 fn frames(pieces: Pieces) -> Frames {
     pieces.map(|piece| piece.map(|piece| Bytes::from(frames_of(&piece)))).boxed()
 }
 
-/// Nomad's frames: JSON objects one after the other, an empty one after a second of silence.
+/// Streams Nomad's frames: concatenated JSON objects, with an empty heartbeat object after each
+/// idle second.
 pub(crate) fn framed(frames: Frames, kind: &'static str) -> Response {
     let frames = futures::stream::unfold(Some(frames), |frames| async move {
         let mut frames = frames?;
@@ -345,7 +346,8 @@ fn frames_of(piece: &Piece) -> Vec<u8> {
     out
 }
 
-/// What the checks of an allocation found last. Nomad: nothing is null.
+/// Returns the latest check results of an allocation. As in Nomad, the response is null if there
+/// are none.
 pub(crate) async fn checks(cx: &Context, query: &Query, id: &AllocId) -> Answer {
     let checks = ask_alloc(cx, id, AllocRequest::Checks).await?;
     let found = checks.as_object().is_some_and(|checks| !checks.is_empty());

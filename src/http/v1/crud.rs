@@ -1,4 +1,4 @@
-//! ◇ Tables of plain rows: namespaces and node pools.
+//! Shared handlers for namespaces and node pools, which are stored as JSON rows.
 
 use base64::Engine as _;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// A namespace or a pool with the fields that Nomad always shows.
+/// Adds the fields that Nomad always includes in a namespace or node pool.
 fn view(table: RowTable, row: &Value) -> Value {
     let mut view = row.clone();
     let defaults = match table {
@@ -42,7 +42,7 @@ fn view(table: RowTable, row: &Value) -> Value {
     view
 }
 
-/// How long the identity of a node lives unless its pool says otherwise; nanoseconds.
+/// Default TTL of a node identity: one day, in nanoseconds.
 const DAY: i64 = 86_400_000_000_000;
 
 /// `GET /v1/namespaces` or `/v1/node/pools`.
@@ -57,7 +57,7 @@ pub(crate) async fn list(cx: &Context, query: &Query, rows: RowTable, table: Tab
     .await
 }
 
-/// What lets somebody see that a row is there.
+/// Returns the permission needed to see that a row exists.
 pub(crate) fn seen_with(rows: RowTable, key: &str) -> Right<'_> {
     match rows {
         RowTable::Namespaces => Right::Anything(key),
@@ -91,20 +91,20 @@ pub(crate) async fn one(
     .await
 }
 
-/// Stores a row, with a hash that tells contents apart and means nothing else.
+/// Stores a row with its content hash.
 pub(crate) async fn put(cx: &Context, rows: RowTable, name: &str, mut row: Value) -> Answer {
     row["Hash"] = hash(&row).into();
     let stored = cx.server()?.put_row(rows, name, row, None).await;
     Ok(response::done(stored.map_err(HttpError::refused)?))
 }
 
-/// Tells contents apart.
+/// Returns a content hash, used only to detect changes.
 pub(crate) fn hash(contents: &Value) -> String {
     let hash = sha2::Sha256::digest(contents.to_string());
     base64::engine::general_purpose::STANDARD.encode(hash)
 }
 
-/// Removes a row, unless `users` names somebody who needs it.
+/// Deletes a row. Fails if `blockers` lists anything that still uses it.
 pub(crate) async fn delete(cx: &Context, rows: RowTable, name: &str, users: &[String]) -> Answer {
     if !users.is_empty() {
         return Err(HttpError::of(Kind::Internal, error::several(users)));
@@ -113,7 +113,8 @@ pub(crate) async fn delete(cx: &Context, rows: RowTable, name: &str, users: &[St
     Ok(response::done(deleted.map_err(HttpError::refused)?))
 }
 
-/// What is wrong with a name, of letters, digits and `more`, or with a description. `rule` is said of a bad name.
+/// Validates a name and a description. The name may contain letters, digits and the characters in
+/// `extra_chars`. `rule` is appended to the error for an invalid name.
 pub(crate) fn faults((name, more, rule): (&str, &str, &str), description: &str) -> Option<String> {
     let good = |c: char| c.is_ascii_alphanumeric() || more.contains(c);
     let mut errors = Vec::new();

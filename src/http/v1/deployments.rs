@@ -1,4 +1,4 @@
-//! ◇ `/v1/deployments` and `/v1/deployment/…`.
+//! `/v1/deployments` and `/v1/deployment/…`.
 
 use std::sync::Arc;
 
@@ -18,23 +18,23 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body};
 
-/// `PUT /v1/deployment/…`.
+/// Body of `PUT /v1/deployment/<action>/<id>`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct DeploymentRequest {
-    /// The deployment.
+    /// Must match the path if set.
     #[serde(rename = "DeploymentID")]
     deployment_id: String,
-    /// Pause or resume.
+    /// True to pause, false to resume.
     pause: bool,
-    /// All groups.
+    /// Promote all groups.
     all: bool,
-    /// These groups.
+    /// Groups to promote.
     groups: Vec<String>,
-    /// Allocations somebody knows to be healthy.
+    /// Allocations to mark healthy.
     #[serde(rename = "HealthyAllocationIDs")]
     healthy: Vec<String>,
-    /// Allocations somebody knows not to be.
+    /// Allocations to mark unhealthy.
     #[serde(rename = "UnhealthyAllocationIDs")]
     unhealthy: Vec<String>,
 }
@@ -58,7 +58,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
         .await
 }
 
-/// `/v1/deployment/…`: `<id>`, `allocations/<id>`, or what is to be done with `<id>`.
+/// Dispatches `<id>`, `allocations/<id>` and `<action>/<id>`.
 pub(crate) async fn route(
     cx: &Context,
     method: &Method,
@@ -119,7 +119,8 @@ async fn act(cx: &Context, query: &Query, verb: &str, id: &DeploymentId, sent: &
             let (healthy, unhealthy) = (ids(&request.healthy), ids(&request.unhealthy));
             server.set_deployment_health(id, Health { healthy, unhealthy }).await
         }
-        // Nomad: only deployments over regions are ever blocked; others are let pass.
+        // Only multiregion deployments are ever blocked. As in Nomad, unblocking any other is a
+        // no-op.
         "unblock" => Ok(DeploymentChanged::default()),
         _ => return Err(HttpError::nowhere()),
     };

@@ -1,4 +1,4 @@
-//! ◇ `/v1/evaluations` and `/v1/evaluation/:id`.
+//! `/v1/evaluations` and `/v1/evaluation/<id>`.
 
 use std::sync::Arc;
 
@@ -17,18 +17,17 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body, list};
 
-/// `DELETE /v1/evaluations`.
+/// Body of `DELETE /v1/evaluations`. Exactly one field must be set.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct EvalDeleteRequest {
-    /// These.
     #[serde(rename = "EvalIDs")]
     eval_ids: Vec<String>,
-    /// All that match.
+    /// Filter expression that selects the evaluations.
     filter: String,
 }
 
-/// What a list of evaluations is narrowed to.
+/// The `prefix`, `job` and `status` parameters of a list query.
 struct Wanted {
     prefix: String,
     job: String,
@@ -66,7 +65,7 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
         let evals = state.evals_by_prefix(&wanted.prefix);
         let mut found: Vec<_> =
             evals.filter(|e| query.wants_namespace(&e.namespace) && wanted.matches(e)).collect();
-        // One entry of the log may hold several; the clock tells which came first.
+        // One Raft entry can create several evaluations, so the creation time breaks ties.
         found.sort_by_key(|e| (e.create_index, e.create_time, e.id.clone()));
         let rows =
             found.into_iter().map(|e| (format!("{}.{}", e.create_index, e.id), Arc::clone(e)));

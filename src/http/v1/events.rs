@@ -1,4 +1,4 @@
-//! ◇ `/v1/event/stream`: what changes, as it does, a line of JSON for each index.
+//! `/v1/event/stream`: state changes as newline-delimited JSON, one line per Raft index.
 
 use std::time::Duration;
 
@@ -20,29 +20,30 @@ use crate::middleware::reauth::Standing;
 use crate::query::Query;
 use crate::response::Answer;
 
-/// How long nothing is said before an empty object tells that the stream lives.
+/// Idle time after which an empty object is sent as a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 const ALIVE: &[u8] = b"{}\n";
 
-/// What a subscriber wants to hear of.
+/// One open event stream.
 struct Subscriber {
     subscription: Subscription,
-    /// Topics with the key each must have; `*` stands for all.
+    /// Requested topic and key pairs. `*` matches all.
     topics: Vec<(String, String)>,
     query: Query,
     standing: Standing,
-    /// Whether it was told anything yet.
+    /// Whether the initial heartbeat has been sent.
     greeted: bool,
 }
 
-/// What lets somebody hear of a topic. Nomad: of most only management does.
+/// Returns the permission needed to subscribe to a topic. As in Nomad, unlisted topics require a
+/// management token.
 fn right<'a>(topic: &str, namespace: &'a str) -> Right<'a> {
     let any: &[Capability] = match topic {
         "Job" | "Allocation" | "Evaluation" | "Deployment" | "Service" => &[Capability::ReadJob],
         "HostVolume" => &[Capability::HostVolumeRead],
         "CSIVolume" => &[Capability::CsiReadVolume],
         "Node" | "CSIPlugin" => return Right::Node(Level::Read),
-        // Of those only what may be listed is told.
+        // Each event is also checked for the `list` capability on its variable.
         "Variable" => return Right::SomeVariable,
         "Operator" => return Right::Operator(Level::Read),
         _ => return Right::Management,
@@ -63,7 +64,8 @@ pub(crate) fn stream(cx: &Context, query: &Query) -> Answer {
     let topics = topics(query)?;
     let kind = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-cache")];
     if !topics.iter().all(|(topic, _)| query.allows(right(topic, query.namespace()))) {
-        // Nomad: who may not hear of all that was asked for hears nothing, and is told no more.
+        // As in Nomad, a caller that lacks permission for any topic gets an empty stream and no
+        // error.
         return Ok((kind, Body::empty()).into_response());
     }
     let subscriber = Subscriber {
@@ -80,7 +82,7 @@ pub(crate) fn stream(cx: &Context, query: &Query) -> Answer {
     Ok((kind, Body::from_stream(lines)).into_response())
 }
 
-/// `Topic:Key`, the key perhaps left out; without any, everything.
+/// Parses the `Topic[:Key]` parameters. Without any, all topics match.
 fn topics(query: &Query) -> Result<Vec<(String, String)>, HttpError> {
     let topic = |text: &str| match text.split(':').collect::<Vec<_>>().as_slice() {
         [topic] => Ok(((*topic).to_owned(), "*".to_owned())),
@@ -94,7 +96,7 @@ fn topics(query: &Query) -> Result<Vec<(String, String)>, HttpError> {
     Ok(if topics.is_empty() { all() } else { topics })
 }
 
-/// The event, its allocation with the fields that older clients read.
+/// Serializes an event. Allocations include the legacy fields that older clients read.
 fn shown(event: &StateEvent) -> Value {
     let mut shown = view::value(&event.to_model());
     if let Object::Alloc(alloc) = &event.object {
@@ -105,7 +107,8 @@ fn shown(event: &StateEvent) -> Value {
 }
 
 impl Subscriber {
-    /// The next line; none when it was too slow, the server stops, or its rights have changed: it may come again.
+    /// Returns the next line. Returns `None` if the subscriber lagged, the server is stopping or
+    /// the token's ACL changed; the client may reconnect.
     async fn next(&mut self) -> Option<Bytes> {
         if !std::mem::replace(&mut self.greeted, true) {
             return Some(Bytes::from_static(ALIVE));
@@ -115,7 +118,7 @@ impl Subscriber {
         loop {
             tokio::select! {
                 biased;
-                // Nothing is lost when it is dropped.
+                // Cancel-safe.
                 batch = self.subscription.next() => {
                     if let Some(line) = self.line(&*batch.ok()?) {
                         return self.standing.lasts().await.then_some(line);

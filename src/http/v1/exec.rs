@@ -1,4 +1,5 @@
-//! ◇ `/v1/client/allocation/:id/exec`: a command in a task over a WebSocket, Nomad's frames of JSON.
+//! `/v1/client/allocation/<id>/exec`: runs a command in a task over a WebSocket, using Nomad's JSON
+//! frames.
 
 use std::time::Duration;
 
@@ -23,24 +24,25 @@ use crate::node_api::{ExecInput, ExecOutput, ExecRequest, ExecSession, NodeApiEr
 use crate::query::Query;
 use crate::response::Answer;
 
-/// Sent when nothing else was for so long, so that both sides know the other is there.
+/// Idle time after which a heartbeat frame is sent.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
-/// How long somebody who connected has to say who it is.
+/// Time limit for the handshake message that carries the token.
 const INTRODUCTION: Duration = Duration::from_secs(10);
 
-/// No message may be longer: clients send what is typed in pieces of some kilobytes, and the first before it is known whose it is.
+/// Maximum message size. Clients send input in chunks of a few kilobytes, and the first message
+/// arrives before authentication.
 const LONGEST: usize = 1024 * 1024;
 
-/// Takes over the connection and runs the command. What is wrong is told when it is closed.
+/// Upgrades the connection and runs the command. Later errors are reported in the close frame.
 pub(crate) async fn run(cx: &Context, request: Request<Bytes>, id: &str, query: &Query) -> Answer {
     let (mut parts, _) = request.into_parts();
     let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, cx).await.map_err(|error| {
-        tracing::debug!(%error, "exec without a websocket");
+        tracing::debug!(%error, "exec request is not a WebSocket upgrade");
         HttpError::of(Kind::Internal, "websocket connection not found in context")
     })?;
     let command: Vec<String> = serde_json::from_str(query.text("command")).map_err(|error| {
-        HttpError::bad_request(format!("command: it must be a JSON list of texts: {error}"))
+        HttpError::bad_request(format!("invalid command: expected a JSON list of strings: {error}"))
     })?;
     let request = ExecRequest {
         task: query.text("task").to_owned(),
@@ -64,8 +66,8 @@ pub(crate) async fn run(cx: &Context, request: Request<Bytes>, id: &str, query: 
                 tokio::select! {
                     biased;
                     ended = session => ended,
-                    // Dropping the session ends the command.
-                    () = standing.over() => Err(end(POLICY, "the right to run it has ended")),
+                    // Dropping the session kills the command.
+                    () = standing.over() => Err(end(POLICY, "permission to exec has expired or was revoked")),
                 }
             }
             Err(refused) => Err(refused),
@@ -74,12 +76,12 @@ pub(crate) async fn run(cx: &Context, request: Request<Bytes>, id: &str, query: 
             Ok(()) => CloseFrame { code: 1000, reason: "".into() },
             Err(end) => end,
         };
-        // The peer may have gone already.
+        // The peer may have disconnected already.
         drop(socket.send(Message::Close(Some(frame))).await);
     }))
 }
 
-/// The first message says who asks: `{"version": 1, "auth_token": "…"}`.
+/// Reads and authorizes the handshake message: `{"version": 1, "auth_token": "…"}`.
 async fn introduced(
     cx: &Context,
     socket: &mut WebSocket,
@@ -100,13 +102,13 @@ async fn introduced(
         .map_err(|refused| end(POLICY, refused.text()))
 }
 
-/// RFC 6455, section 7.4.1: what was asked cannot be done.
+/// Close code for a rejected request (RFC 6455, section 7.4.1).
 const POLICY: u16 = 1008;
-/// And: it was tried.
+/// Close code for a failure while running the command.
 const FAILED: u16 = 1011;
 
 fn end(code: u16, text: &str) -> CloseFrame {
-    // RFC 6455, section 5.5: a control frame holds at most 125 bytes, two of them the code.
+    // A control frame holds at most 125 bytes, two of them the code (RFC 6455, section 5.5).
     const ROOM: usize = 123;
     const CUT: &str = "…";
     let reason = if text.len() <= ROOM {
@@ -134,18 +136,18 @@ async fn session(
     let Ok(local) = cx.local() else {
         return Err(end(POLICY, "client is not enabled on this agent"));
     };
-    // A terminal has one stream.
+    // A terminal merges stdout and stderr.
     let streams: Streams = if request.tty { &["stdout"] } else { &["stdout", "stderr"] };
     let opened = local.exec(alloc.clone(), request).await;
     let session = opened.map_err(|error| end(FAILED, &error.text))?;
     pass(socket, session, streams).await.map_err(|error| end(FAILED, &error.text))
 }
 
-/// Names of those that the command writes to.
+/// Names of the command's output streams.
 type Streams = &'static [&'static str];
 
-/// Passes everything on until the command has ended or the peer has gone. Neither direction waits for the other: a command
-/// may not read on before its output is taken.
+/// Relays input and output until the command exits or the peer disconnects. The two directions run
+/// concurrently, because a command may block on its output before it reads more input.
 async fn pass(
     socket: &mut WebSocket,
     session: ExecSession,
@@ -165,16 +167,16 @@ async fn pass(
             }
         }
     };
-    // Dropping the session ends the command.
+    // Dropping the session kills the command.
     tokio::select! {
         biased;
-        // The peer left. First, so that it is heard while the command prints without end.
+        // Polled first, so that a disconnect is noticed while the command prints continuously.
         () = hear => Ok(()),
         ended = tell(&mut to_peer, output, streams) => ended,
     }
 }
 
-/// Tells the peer what the command prints, and its end.
+/// Sends the command's output and exit status to the peer.
 async fn tell(
     peer: &mut Peer<'_>,
     mut output: mpsc::Receiver<Result<ExecOutput, NodeApiError>>,
@@ -187,7 +189,7 @@ async fn tell(
             Ok(Some(Ok(ExecOutput::Exited(code)))) => return tell_end(peer, code, streams).await,
             Ok(Some(Err(error))) => return Err(error),
             Ok(None) => {
-                let text = "the command's end is not known".to_owned();
+                let text = "the command's exit status is unknown".to_owned();
                 return Err(NodeApiError { kind: Kind::Internal, text });
             }
             Err(_) => json!({}),
@@ -202,7 +204,7 @@ async fn tell_end(peer: &mut Peer<'_>, code: i32, streams: Streams) -> Result<()
     let result = if code == 0 { json!({}) } else { json!({ "exit_code": code }) };
     let closed = streams.iter().map(|stream| json!({ *stream: { "close": true } }));
     for frame in closed.chain([json!({ "exited": true, "result": result })]) {
-        // A peer that has gone needs no more.
+        // Ignore errors: the peer may have disconnected.
         drop(send(peer, frame).await);
     }
     Ok(())
@@ -218,7 +220,7 @@ async fn send(peer: &mut Peer<'_>, frame: Value) -> Result<(), axum::Error> {
     peer.send(Message::Text(frame.to_string().into())).await
 }
 
-/// What the peer sent, for the command. An empty object is a sign of life.
+/// Passes one frame from the peer to the command. An empty object is a heartbeat.
 async fn told(command: &mpsc::Sender<ExecInput>, text: &str) {
     let Ok(frame) = serde_json::from_str::<Value>(text) else { return };
     let mut inputs = Vec::new();
@@ -234,7 +236,7 @@ async fn told(command: &mpsc::Sender<ExecInput>, text: &str) {
         inputs.push(ExecInput::Resize { width, height });
     }
     for input in inputs {
-        // A command that ended takes nothing any more; its end is on the way.
+        // The command has exited, and its exit status follows on the output channel.
         if command.send(input).await.is_err() {
             return;
         }

@@ -1,15 +1,16 @@
-//! ◇ `/v1/client/images…`: the images of a node. Stead's own: Nomad has nothing of the kind.
+//! `/v1/client/images…`: the image store of a node. Nomad has no equivalent.
 //!
 //! ```text
 //! GET    images                            [{ID, References, Size, Layers, InUse, Users}]
 //! PUT    images/pull   {Reference, …}      events
-//! PUT    images/load   an archive          events      ?name= for its only image
+//! PUT    images/load   an archive          events      ?name= names its only image
 //! PUT    images/load?path=/on/the/node     events
 //! DELETE images?image=…[&platform=…]       {Images, Layers, Bytes}
 //! PUT    images/gc                         {Images, Layers, Bytes}
 //! ```
-//! `?node_id=` names another node than the one that is asked. Events are JSON objects, each on a line of its own, sent as
-//! they happen; the last is `Images` or `Error`. An archive is never held in memory: it goes on as it comes.
+//!
+//! `?node_id=` selects another node. Events are streamed as newline-delimited JSON, and the last is
+//! `Images` or `Error`. Archives are streamed and never buffered in memory.
 
 use std::time::Duration;
 
@@ -29,14 +30,15 @@ use crate::node_api::NodeApiError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// How long the rest of a refused archive is read and thrown away, so that its sender comes to read why.
+/// Time limit for discarding the rest of a rejected archive, so that the client gets to read the
+/// error.
 const DRAIN: Duration = Duration::from_secs(20);
 
 fn failed(error: &NodeApiError) -> HttpError {
     HttpError::ours(error.kind, error.text.clone())
 }
 
-/// What follows `/v1/client/images`, but for archives: [`load`].
+/// Dispatches the path after `/v1/client/images`. Uploads are handled by [`load`].
 pub(crate) async fn route(
     cx: &Context,
     method: &Method,
@@ -67,10 +69,11 @@ pub(crate) async fn route(
     }
 }
 
-/// The images of this node.
+/// Returns the image store of the local node.
 fn store<'a>(cx: &'a Context, query: &Query) -> Result<&'a dyn Images, HttpError> {
     check_node(cx, query)?;
-    let no_node = "this agent is no client and has no images: ask the agent of a node (`-address`, or `node_id` in the API)";
+    let no_node = "this agent is not a client and has no image store: select a client with `-address`, or \
+     with `node_id` in the API";
     cx.local().map_err(|_| HttpError::not_here(no_node))?.images().map_err(|error| failed(&error))
 }
 
@@ -93,7 +96,7 @@ async fn receive(
     body: Body,
     name: Option<&str>,
 ) -> Result<ImageEvents, HttpError> {
-    // Kept here as well: what was not wanted must still be read.
+    // The body stays owned here, so that it can be drained if the store rejects the archive.
     let (sender, receiver) = futures::channel::mpsc::channel(1);
     let archive = receiver.boxed();
     let body = body.into_data_stream().map_err(std::io::Error::other);
@@ -111,7 +114,7 @@ async fn receive(
     };
     let (body, received) = futures::join!(passing, images.receive(archive, name));
     if let Err(error) = &received {
-        tracing::info!(error = %error.text, "an archive of images was refused");
+        tracing::info!(error = %error.text, "image archive rejected");
         drop(tokio::time::timeout(DRAIN, body.for_each(|_| std::future::ready(()))).await);
     }
     received.map_err(|error| failed(&error))
@@ -121,7 +124,7 @@ async fn drain(body: BodyDataStream) {
     drop(tokio::time::timeout(DRAIN, body.for_each(|_| std::future::ready(()))).await);
 }
 
-/// Events as lines of JSON.
+/// Streams events as newline-delimited JSON.
 fn told(events: ImageEvents) -> Response {
     let lines = events.map(|event| {
         let frame = match event {

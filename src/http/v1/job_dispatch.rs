@@ -1,4 +1,4 @@
-//! ◇ Jobs made from other jobs: dispatches of parameterized ones, launches of periodic ones.
+//! Child jobs: dispatch of parameterized jobs and forced launches of periodic jobs.
 
 use std::collections::BTreeMap;
 
@@ -17,18 +17,17 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// `PUT /v1/job/<id>/dispatch`.
+/// Body of `PUT /v1/job/<id>/dispatch`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct DispatchRequest {
-    /// For a file of its tasks, base64.
+    /// Base64-encoded contents of the tasks' payload file.
     payload: Option<String>,
-    /// Its metadata.
     #[serde(deserialize_with = "stead_model::go_json::deserialize")]
     meta: BTreeMap<String, String>,
-    /// A part of its ID.
+    /// Inserted into the child job's ID.
     id_prefix_template: String,
-    /// Instead of the job's.
+    /// Overrides the parent's priority.
     priority: i64,
 }
 
@@ -54,7 +53,8 @@ pub(crate) async fn dispatch(cx: &Context, query: &Query, key: &JobKey, sent: &B
     perform(cx, query, key, with).await
 }
 
-/// `PUT /v1/job/<id>/dispatch/payload`: the body is the payload as it is, for those who call from outside.
+/// `PUT /v1/job/<id>/dispatch/payload`: the raw body is the payload, for webhooks and other
+/// external callers.
 pub(crate) async fn dispatch_payload(
     cx: &Context,
     query: &Query,

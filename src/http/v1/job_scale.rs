@@ -1,4 +1,4 @@
-//! ◇ Scaling a job's groups, and the policies that say how they may be scaled.
+//! Scaling of task groups, and scaling policies.
 
 use std::collections::BTreeMap;
 
@@ -19,21 +19,21 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body};
 
-/// `PUT /v1/job/<id>/scale`.
+/// Body of `PUT /v1/job/<id>/scale`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct ScaleRequest {
-    /// The new count.
+    /// New count. `None` only records the event.
     count: Option<i64>,
-    /// `Group` names the group.
+    /// The key `Group` names the group.
     target: BTreeMap<String, String>,
-    /// Why.
+    /// Reason, recorded in the scaling event.
     message: String,
-    /// Whether it only tells of an error.
+    /// Whether the event reports an error.
     error: bool,
-    /// Free-form facts.
+    /// Free-form metadata of the event.
     meta: Option<Map<String, Value>>,
-    /// Refuse unless the job's is this; 0 for any.
+    /// Required job modify index, or 0 to skip the check.
     job_modify_index: Index,
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn status(cx: &Context, query: &Query, key: &JobKey) -> Answer 
 
 fn group_status(state: &State, key: &JobKey, group: &TaskGroup) -> Value {
     let (mut placed, mut running, mut healthy, mut unhealthy) = (0, 0, 0, 0);
-    // Nomad: canaries do not count yet.
+    // As in Nomad, unpromoted canaries are not counted.
     let is_canary = |alloc: &Allocation| {
         alloc.deployment_status.as_ref().is_some_and(|deployment| deployment.canary)
     };
@@ -134,7 +134,7 @@ pub(crate) async fn scale(cx: &Context, query: &Query, key: &JobKey, sent: &Byte
     )
 }
 
-/// No job gets larger by scaling than it may be registered. Nomad: a limit of 0 is none.
+/// Enforces `job_max_count`, unless the total does not grow. As in Nomad, zero means no limit.
 fn check_total(job: &Job, name: &str, count: Option<i64>, most: i64) -> Result<(), HttpError> {
     let counts = job.task_groups.iter().map(|group| match count {
         Some(count) if group.name == name => count,
@@ -150,7 +150,7 @@ fn check_total(job: &Job, name: &str, count: Option<i64>, most: i64) -> Result<(
     )))
 }
 
-/// What a count must keep before anybody is asked.
+/// Validates the count against the job type and the group's scaling policy.
 fn check_count(job: &Job, name: &str, count: Option<i64>) -> Result<(), HttpError> {
     let Some(group) = job.group(name) else {
         return Err(HttpError::bad_request(format!(

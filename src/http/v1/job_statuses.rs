@@ -1,4 +1,5 @@
-//! ◇ `/v1/jobs/statuses`: jobs with what runs of them, for the interface's list.
+//! `/v1/jobs/statuses`: jobs with their allocations and latest deployment, for the job list of a
+//! UI.
 
 use std::collections::HashSet;
 
@@ -15,24 +16,22 @@ use crate::query::Query;
 use crate::response::Answer;
 use crate::{blocking_query, body};
 
-/// `POST /v1/jobs/statuses`.
+/// Body of `POST /v1/jobs/statuses`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct StatusesRequest {
-    /// These; none for all.
+    /// Jobs to return. Empty for all.
     jobs: Vec<NamedJob>,
-    /// Also jobs that others have launched.
+    /// Include dispatched and periodic child jobs.
     include_children: bool,
 }
 
-/// A job by name.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct NamedJob {
-    /// Its ID.
     #[serde(rename = "ID")]
     id: String,
-    /// Its namespace.
+    /// Defaults to the request's namespace.
     namespace: String,
 }
 

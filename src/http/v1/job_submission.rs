@@ -1,4 +1,4 @@
-//! ◇ A job as somebody sent it, and what becomes of it in this cluster.
+//! Decodes a submitted job and admits it against the cluster state and the caller's ACL.
 
 use axum::body::Bytes;
 use serde::de::DeserializeOwned;
@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::error::HttpError;
 use crate::query::Query;
 
-/// What a job is checked against: the namespaces and pools that exist, and the region.
+/// Collects the limits, region, namespaces and node pools that a job is validated against.
 fn surroundings(cx: &Context) -> Result<Surroundings, HttpError> {
     let state = cx.state()?;
     let keys = |table| state.rows(table).map(|(key, _)| key.to_string()).collect();
@@ -29,7 +29,7 @@ fn surroundings(cx: &Context) -> Result<Surroundings, HttpError> {
     })
 }
 
-/// A job as it was sent, with the keys that were not understood.
+/// A decoded job, with the paths of its unknown keys.
 #[derive(Debug)]
 pub(crate) struct SentJob {
     job: Box<stead_api::job::Job>,
@@ -37,18 +37,18 @@ pub(crate) struct SentJob {
 }
 
 impl SentJob {
-    /// Reads a job that is not part of a request.
+    /// Decodes a bare job.
     pub(crate) fn read(job: Value) -> Result<Self, HttpError> {
         let (job, dropped) = stead_api::job::Job::decode(job).map_err(body::unreadable)?;
         Ok(Self { job: Box::new(job), dropped })
     }
 
-    /// Its ID; empty when it has none.
+    /// Returns the job ID, or an empty string if it is unset.
     pub(crate) fn id(&self) -> &str {
         self.job.id.as_deref().unwrap_or_default()
     }
 
-    /// In the namespace that the request names, if it names one.
+    /// Overrides the job's namespace, unless `namespace` is empty.
     pub(crate) fn in_namespace(mut self, namespace: &str) -> Self {
         if !namespace.is_empty() {
             self.job.namespace = Some(namespace.to_owned());
@@ -56,13 +56,13 @@ impl SentJob {
         self
     }
 
-    /// With every default filled in, whether it breaks rules or not.
+    /// Applies defaults without validating.
     pub(crate) fn canonical(self) -> Job {
         self.job.canonical(JobLimits::default().default_priority)
     }
 }
 
-/// Reads a request that holds a job.
+/// Decodes a request body and extracts its job with `take`.
 pub(crate) fn read_request<T: DeserializeOwned>(
     sent: &Bytes,
     take: impl FnOnce(&mut T) -> Option<Box<stead_api::job::Job>>,
@@ -76,7 +76,8 @@ pub(crate) fn read_request<T: DeserializeOwned>(
     Ok((request, job))
 }
 
-/// Refuses everybody but management while the servers are told to take no jobs.
+/// Fails if the scheduler configuration rejects job registration, unless the caller has a
+/// management token.
 pub(crate) fn accepting(cx: &Context, query: &Query) -> Result<(), HttpError> {
     let is_open = !cx.server()?.scheduler_config().reject_job_registration;
     if is_open || query.allows(Right::Management) {
@@ -86,7 +87,8 @@ pub(crate) fn accepting(cx: &Context, query: &Query) -> Result<(), HttpError> {
     Err(HttpError::of(Kind::Denied, text))
 }
 
-/// Fills a job's defaults and checks it. Its templates, too: what is no template will never start a task.
+/// Applies defaults and validates the job. Templates are parsed too, because an invalid one would
+/// never let its task start.
 fn look(cx: &Context, sent: SentJob) -> Result<Result<(Job, Warnings), Invalid>, HttpError> {
     let state = cx.state()?;
     let admitted = admission::admit(*sent.job, &sent.dropped, &surroundings(cx)?);
@@ -112,7 +114,7 @@ fn look(cx: &Context, sent: SentJob) -> Result<Result<(Job, Warnings), Invalid>,
     }))
 }
 
-/// As [`look`], for who may; its warnings come with it.
+/// Validates a job and authorizes the caller to run it. Returns the job and its formatted warnings.
 pub(crate) fn admit(
     cx: &Context,
     query: &Query,
@@ -120,7 +122,7 @@ pub(crate) fn admit(
 ) -> Result<(Job, String), HttpError> {
     match look(cx, sent)? {
         Ok((job, warnings)) => {
-            // Whatever the request said of its namespace, this is where it would run.
+            // Authorize against the job's final namespace, which may differ from the request's.
             query.allow(query.asker().seen.right(&job.namespace))?;
             check_volumes(query, &job)?;
             Ok((job, warnings.text()))
@@ -132,7 +134,8 @@ pub(crate) fn admit(
     }
 }
 
-/// Whether who asks may have a job run again that the cluster knows: what is allowed may have changed, and is not the same for all.
+/// Re-checks a stored job version before a revert. The namespace's rules may have changed, and this
+/// caller may have fewer permissions.
 pub(crate) fn readmit(cx: &Context, query: &Query, job: &Job) -> Result<(), HttpError> {
     check_volumes(query, job)?;
     let (state, mut errors) = (cx.state()?, Errors::default());
@@ -146,7 +149,7 @@ pub(crate) fn readmit(cx: &Context, query: &Query, job: &Job) -> Result<(), Http
     Err(HttpError::from_error(invalid.kind(), &invalid))
 }
 
-/// A job may use the volumes of hosts that who sends it may mount.
+/// Requires permission to mount each host volume that the job uses.
 fn check_volumes(query: &Query, job: &Job) -> Result<(), HttpError> {
     let volumes = job.task_groups.iter().flat_map(|group| group.volumes.values());
     for volume in volumes.filter(|volume| volume.kind != "csi") {
@@ -160,18 +163,17 @@ fn check_volumes(query: &Query, job: &Job) -> Result<(), HttpError> {
     Ok(())
 }
 
-/// What is wrong with a job, as an answer.
+/// The result of `PUT /v1/validate/job`.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
-    /// Each by itself.
     pub(crate) errors: Vec<String>,
-    /// All of them as one text.
+    /// All errors as one message.
     pub(crate) text: String,
-    /// What is worth knowing when nothing is wrong.
+    /// Warnings, if the job is valid.
     pub(crate) warnings: String,
 }
 
-/// As [`admit`], but what is wrong is an answer.
+/// Validates a job and returns its errors as data.
 pub(crate) fn check(cx: &Context, sent: SentJob) -> Result<Checked, HttpError> {
     Ok(match look(cx, sent)? {
         Ok((_, warnings)) => Checked { warnings: warnings.text(), ..Checked::default() },

@@ -1,4 +1,4 @@
-//! ◇ Versions of a job: list them, go back to one, name one, say that one ran well.
+//! Job versions: history, revert, tags and stability.
 
 use axum::body::Bytes;
 use axum::http::Method;
@@ -16,41 +16,37 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body};
 
-/// `PUT /v1/job/<id>/revert`.
+/// Body of `PUT /v1/job/<id>/revert`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct RevertRequest {
-    /// The job.
+    /// Must match the path if set.
     #[serde(rename = "JobID")]
     job_id: String,
-    /// The version to go back to.
+    /// Version to revert to.
     job_version: u64,
-    /// Refuse unless this is the current one.
+    /// Fail unless this is the current version.
     enforce_prior_version: Option<u64>,
 }
 
-/// `PUT /v1/job/<id>/stable`.
+/// Body of `PUT /v1/job/<id>/stable`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct StabilityRequest {
-    /// The job.
+    /// Must match the path if set.
     #[serde(rename = "JobID")]
     job_id: String,
-    /// The version.
     job_version: u64,
-    /// Whether it ran well.
     stable: bool,
 }
 
-/// `PUT /v1/job/<id>/versions/<tag>/tag`.
+/// Body of `PUT /v1/job/<id>/versions/<tag>/tag`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct TagRequest {
-    /// The version.
     version: u64,
-    /// The current version is meant.
+    /// Tag the current version instead of `version`.
     latest: bool,
-    /// What for.
     description: String,
 }
 
@@ -79,7 +75,8 @@ pub(crate) async fn versions(cx: &Context, query: &Query, key: &JobKey) -> Answe
     .await
 }
 
-/// Each version beside the one before it, or beside the one that the query names.
+/// Diffs each version against its predecessor, or against the version named by `diff_tag` or
+/// `diff_version`.
 fn diffs(state: &State, query: &Query, key: &JobKey) -> Vec<JobDiff> {
     let found = state.job_versions(key);
     let tag = query.text("diff_tag");

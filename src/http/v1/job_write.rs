@@ -1,4 +1,4 @@
-//! ◇ Writes of jobs: register, deregister, plan, evaluate, validate.
+//! Job writes: register, deregister, plan, evaluate and validate.
 
 use axum::body::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,56 +15,51 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// `PUT /v1/jobs` and `/v1/validate/job`.
+/// Body of `PUT /v1/jobs` and `PUT /v1/validate/job`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[expect(clippy::struct_excessive_bools, reason = "Nomad's request")]
+#[expect(clippy::struct_excessive_bools, reason = "mirrors Nomad's fields")]
 struct RegisterRequest {
-    /// The job, as it was sent.
     job: Option<Box<stead_api::job::Job>>,
-    /// Its source.
+    /// The job's source file and variables.
     submission: Option<JobSubmission>,
-    /// Whether `job_modify_index` must hold.
+    /// Fail unless the job is at `job_modify_index`.
     enforce_index: bool,
-    /// The index that must hold.
     job_modify_index: u64,
-    /// The evaluation's priority.
+    /// Priority of the evaluation, or 0 for the job's priority.
     eval_priority: i64,
-    /// Whether groups that exist keep their counts.
+    /// Keep the counts of existing groups.
     preserve_counts: bool,
-    /// Whether tasks that exist keep their resources.
+    /// Keep the resources of existing tasks.
     preserve_resources: bool,
-    /// The namespace.
+    /// Overrides the job's namespace. The query parameter overrides both.
     namespace: String,
 }
 
-/// `PUT /v1/job/<id>/plan`.
+/// Body of `PUT /v1/job/<id>/plan`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct PlanRequest {
-    /// The job, as it was sent.
     job: Option<Box<stead_api::job::Job>>,
-    /// Whether the difference is wanted.
+    /// Include the job diff in the response.
     diff: bool,
 }
 
-/// `PUT /v1/job/<id>/evaluate`.
+/// Body of `PUT /v1/job/<id>/evaluate`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct EvaluateRequest {
-    /// How.
     eval_options: EvalOptions,
 }
 
-/// How a job is evaluated.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct EvalOptions {
-    /// Whether failed allocations are replaced whatever their policy says.
+    /// Reschedule failed allocations regardless of their reschedule policy.
     force_reschedule: bool,
 }
 
-/// `PUT /v1/jobs`, or `/v1/job/<id>` with the ID that the job must have.
+/// `PUT /v1/jobs` and `PUT /v1/job/<id>`. The job's ID must equal `path_id` if that is set.
 pub(crate) async fn register(
     cx: &Context,
     query: &Query,
@@ -96,7 +91,7 @@ pub(crate) async fn register(
     changed(query, &done, &warnings)
 }
 
-/// What became of a job, as most writes tell it.
+/// Builds the response that most job writes share.
 pub(crate) fn changed(query: &Query, done: &JobChanged, warnings: &str) -> Answer {
     let told = Changed {
         eval_id: &done.eval_id,
@@ -111,7 +106,6 @@ pub(crate) fn changed(query: &Query, done: &JobChanged, warnings: &str) -> Answe
     response::indexed(query, done.index, &told)
 }
 
-/// The answer to most writes of jobs.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Changed<'a> {
@@ -128,7 +122,7 @@ struct Changed<'a> {
 
 /// `DELETE /v1/job/<id>`.
 pub(crate) async fn deregister(cx: &Context, query: &Query, key: &JobKey) -> Answer {
-    // Nomad: a flag it cannot read is 500 here.
+    // Nomad responds 500 to an invalid flag here.
     let flag = |name: &str| query.flag(name, false).map_err(HttpError::into_internal);
     let wanted = DeregisterJob {
         purge: flag("purge")?,
@@ -216,7 +210,7 @@ pub(crate) fn validate(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
     )
 }
 
-/// What registering `new` over `old` would change.
+/// Returns the annotated diff of registering `new` over `old`.
 fn diff(
     old: Option<&Job>,
     new: &Job,

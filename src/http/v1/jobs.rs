@@ -1,4 +1,4 @@
-//! ◇ `/v1/jobs` and `/v1/job/:id`: lists, reads and writes of jobs.
+//! `/v1/jobs` and `/v1/job/<id>`: job lists and reads.
 
 use std::sync::Arc;
 
@@ -19,17 +19,16 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body};
 
-/// `PUT /v1/jobs/parse`.
+/// Body of `PUT /v1/jobs/parse`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct ParseRequest {
-    /// The source.
     #[serde(rename = "JobHCL")]
     job_hcl: String,
-    /// Values of variables, as HCL.
+    /// Variable values, in HCL.
     #[serde(rename = "Variables")]
     variables: String,
-    /// Whether defaults are filled in.
+    /// Apply defaults to the parsed job.
     #[serde(rename = "Canonicalize")]
     canonicalize: bool,
 }
@@ -54,8 +53,8 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
     blocking_query::nouns(cx, query, &tables.map(Topic::Table), find, (whole, shown)).await
 }
 
-/// `/v1/job/<id>…`: `path` is what follows `/v1/job/`. An ID may hold slashes, so what is asked of it is
-/// known by the end of the path.
+/// Dispatches the path after `/v1/job/`. A job ID may contain slashes, so the action is matched at
+/// the end of the path.
 pub(crate) async fn route(
     cx: &Context,
     method: &Method,
@@ -116,7 +115,7 @@ const ASKED: &[&str] = &[
     "dispatch",
 ];
 
-/// The ID, what is asked of it, and the version's name in `<id>/versions/<name>/tag`.
+/// Splits a path into the job ID, the action and, for `<id>/versions/<name>/tag`, the tag name.
 pub(crate) fn split(path: &str) -> (String, &str, String) {
     let unescape = crate::query::unescape;
     if let Some((rest, name)) = path.strip_suffix("/tag").and_then(|rest| rest.rsplit_once('/'))
@@ -174,7 +173,7 @@ async fn allocations(cx: &Context, query: &Query, key: &JobKey) -> Answer {
     .await
 }
 
-/// The newest of some rows' indexes; of none, the table's.
+/// Returns the highest row index, or the table index if there are no rows.
 pub(crate) fn newest(indexes: impl Iterator<Item = Index>, table: Index) -> Index {
     indexes.max().unwrap_or(table)
 }
@@ -267,7 +266,7 @@ pub(crate) fn parse(query: &Query, sent: &Bytes) -> Answer {
     response::plain(query, &SentJob::read(job)?.canonical())
 }
 
-/// Commands people may run in the job's tasks by name.
+/// Lists the actions defined by the job's tasks.
 fn actions(cx: &Context, query: &Query, key: &JobKey) -> Answer {
     let state = cx.state()?;
     let job = state.job(key).ok_or_else(|| HttpError::not_found("job not found"))?;

@@ -1,4 +1,4 @@
-//! ◇ `/v1/operator/keyring/…`: the keys that variables are sealed with.
+//! `/v1/operator/keyring/…`: the root keys that encrypt variables.
 
 use axum::http::Method;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Que
     }
 }
 
-/// A key as everybody may see it.
+/// Returns a key's metadata, without key material.
 fn view(key: &RootKey) -> Value {
     json!({
         "KeyID": key.id,
@@ -67,7 +67,8 @@ async fn rotate(cx: &Context, query: &Query) -> Answer {
         (None, true) => Rotation::Full,
         (Some(time), false) => Rotation::Prepublish(time),
         (Some(_), true) => {
-            let text = "a key that is published first cannot take over in full: use one of full and publish_time";
+            let text = "a prepublished key cannot be used for a full rotation: set only one of full and \
+             publish_time";
             return Err(HttpError::of(Kind::Internal, text));
         }
     };

@@ -1,4 +1,4 @@
-//! ◇ `/v1/namespace…`: namespaces of jobs.
+//! `/v1/namespaces` and `/v1/namespace/<name>`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ struct Namespace {
     capabilities: Option<Capabilities>,
 }
 
-/// What jobs of a namespace may use.
+/// Drivers and network modes that jobs in a namespace may use.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Capabilities {
@@ -41,7 +41,8 @@ struct Capabilities {
     disabled_network_modes: Option<Vec<String>>,
 }
 
-/// What a job uses and its namespace forbids, for people.
+/// Returns an error message for each driver or network mode that the job uses and its namespace
+/// forbids.
 pub(crate) fn forbidden(state: &State, job: &Job) -> Vec<String> {
     let row = state.row(TABLES.0, &job.namespace);
     let limits: Option<Capabilities> =

@@ -1,4 +1,4 @@
-//! ◇ `/v1/node/pool…`: pools of nodes.
+//! `/v1/node/pools` and `/v1/node/pool/<name>`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::{blocking_query, body};
 
 const TABLES: (RowTable, Table) = (RowTable::NodePools, Table::NodePools);
 
-/// Every node is in this one.
+/// The built-in pool that contains every node.
 const ALL: &str = "all";
 
 #[derive(Debug, Default, Deserialize)]

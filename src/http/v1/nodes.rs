@@ -1,4 +1,4 @@
-//! ◇ `/v1/nodes` and `/v1/node/:id`.
+//! `/v1/nodes` and `/v1/node/<id>`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::query::Query;
 use crate::response::{self, Answer};
 use crate::{blocking_query, body};
 
-/// `PUT /v1/node/<id>/eligibility`.
+/// Body of `PUT /v1/node/<id>/eligibility`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct EligibilityRequest {
@@ -28,25 +28,24 @@ struct EligibilityRequest {
     eligibility: String,
 }
 
-/// `PUT /v1/node/<id>/drain`.
+/// Body of `PUT /v1/node/<id>/drain`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct DrainRequest {
-    /// How; none ends the drain.
+    /// `None` cancels the drain.
     drain_spec: Option<DrainSpec>,
-    /// Whether the node becomes eligible again.
+    /// Make the node eligible again.
     mark_eligible: bool,
-    /// Why.
+    /// Metadata recorded with the drain.
     meta: Option<BTreeMap<String, String>>,
 }
 
-/// How a node is drained.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct DrainSpec {
-    /// How long it may take.
+    /// Time after which the remaining allocations are stopped.
     deadline: Nanos,
-    /// Whether system jobs stay.
+    /// Leave system jobs running.
     ignore_system_jobs: bool,
 }
 
@@ -87,7 +86,7 @@ pub(crate) async fn route(
         "" | "allocations" | "evaluate" | "eligibility" | "drain" | "purge" => {
             Err(HttpError::method())
         }
-        // Nomad: anything else is taken for a part of the id.
+        // Nomad treats an unknown suffix as part of the ID.
         _ => Err(check_id("node", path).err().unwrap_or_else(HttpError::nowhere)),
     }
 }
@@ -147,7 +146,7 @@ async fn eligibility(cx: &Context, query: &Query, id: &NodeId, sent: &Bytes) -> 
     changed(query, &done)
 }
 
-/// What became of a node.
+/// Builds the response to a drain or eligibility update.
 fn changed(query: &Query, done: &NodeChanged) -> Answer {
     response::indexed(
         query,

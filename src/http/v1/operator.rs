@@ -1,4 +1,4 @@
-//! ◇ `/v1/operator/…`: settings and the servers among themselves.
+//! `/v1/operator/…`: scheduler configuration and cluster operations.
 
 use axum::body::Bytes;
 use axum::http::{Method, StatusCode};
@@ -62,7 +62,8 @@ fn scheduler_config(cx: &Context, query: &Query) -> Answer {
     let config = cx.server()?.scheduler_config();
     let index = config.modify_index.max(1);
     let mut shown = view::value(&config);
-    // Nomad: how many nodes are looked at for a placement. Here all are.
+    // Nomad can limit the nodes checked per placement. Zero means all, which is the only behaviour
+    // here.
     shown["NodeLimitForFeasibilityChecks"] = 0.into();
     response::indexed(
         query,
@@ -77,7 +78,7 @@ fn scheduler_config(cx: &Context, query: &Query) -> Answer {
     )
 }
 
-/// The one setting that Nomad refuses in words of its own.
+/// The algorithm alone, decoded first because Nomad has a specific error text for it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct NamedAlgorithm {

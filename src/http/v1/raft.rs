@@ -1,4 +1,5 @@
-//! ◇ `/v1/operator/raft/…` and what an agent is asked about other servers: who votes, who leads, who joins and leaves.
+//! Cluster membership routes: `/v1/operator/raft/…`, join tokens, and the agent's join and
+//! force-leave.
 
 use std::time::Duration;
 
@@ -19,12 +20,12 @@ use crate::middleware::forward::Grown;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// What an agent needs that is to speak to others.
-const ALONE: &str = "this agent speaks to no other: it needs certificates (`tls { rpc = true }`, which makes them unless \
-                     files are named) and an address that others reach (`bind_addr`)";
+/// Error for membership operations on an agent without RPC.
+const ALONE: &str = "RPC is not enabled on this agent: set `tls { rpc = true }`, which generates certificates \
+ unless files are configured, and a `bind_addr` that other agents can reach";
 
-/// `PUT /v1/operator/raft/voters?count=`, stead's own: a line of JSON for each thing that is waited for, and the last with
-/// `Done` or `Error`.
+/// `PUT /v1/operator/raft/voters?count=` (not in Nomad). Streams one JSON line per pending step,
+/// then `Done` or `Error`.
 pub(crate) fn grow(cx: &Context, query: &Query) -> Answer {
     let count = query.number("count")?.and_then(|count| usize::try_from(count).ok());
     let count = count.ok_or_else(|| HttpError::bad_request("must specify count"))?;
@@ -41,13 +42,12 @@ pub(crate) fn grow(cx: &Context, query: &Query) -> Answer {
     Ok((kind, Body::from_stream(lines)).into_response())
 }
 
-/// Who was heard of so recently is there.
+/// A server counts as alive if its last contact is more recent than this.
 const ALIVE: Duration = Duration::from_secs(2);
 
-/// The longest that a token may be good for.
 const LONGEST_TOKEN: Nanos = Nanos::from_secs(7 * 24 * 3600);
 
-/// `PUT /v1/operator/join-token?role=&ttl=`, stead's own.
+/// `PUT /v1/operator/join-token?role=&ttl=` (not in Nomad).
 pub(crate) fn token(cx: &Context, query: &Query) -> Answer {
     let is_server = match query.text("role") {
         "" | "server" => true,
@@ -55,9 +55,9 @@ pub(crate) fn token(cx: &Context, query: &Query) -> Answer {
         _ => return Err(HttpError::bad_request("role must be server or client")),
     };
     let ttl = duration::parse(query.given("ttl").unwrap_or("1h"));
-    let ttl = ttl.map_err(|error| HttpError::bad_request(format!("ttl: {error}")))?;
+    let ttl = ttl.map_err(|error| HttpError::bad_request(format!("invalid ttl: {error}")))?;
     if ttl.0 <= 0 || ttl > LONGEST_TOKEN {
-        return Err(HttpError::bad_request("ttl must be more than nothing, and at most a week"));
+        return Err(HttpError::bad_request("invalid ttl: expected a positive duration of at most one week"));
     }
     let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
     let until = Timestamp(clock::unix_nanos()).plus(ttl);
@@ -69,14 +69,15 @@ pub(crate) fn token(cx: &Context, query: &Query) -> Answer {
     )
 }
 
-/// `PUT /v1/operator/raft/recover`, stead's own: of the server that is asked.
+/// `PUT /v1/operator/raft/recover` (not in Nomad). Applies to the server that receives the request.
 pub(crate) fn recover(cx: &Context) -> Answer {
     let others = cx.others.as_ref().ok_or_else(|| HttpError::ours(Kind::Invalid, ALONE))?;
     others.recover().map_err(|error| HttpError::ours(error.kind, error.text))?;
     Ok(Body::empty().into_response())
 }
 
-/// `GET /v1/operator/raft/info`, stead's own: the log of the server that is asked.
+/// `GET /v1/operator/raft/info` (not in Nomad). Describes the Raft log of the server that receives
+/// the request.
 pub(crate) fn info(cx: &Context, query: &Query) -> Answer {
     let server = cx.server()?;
     let stats = server.raft().stats();
@@ -131,7 +132,8 @@ pub(crate) async fn transfer(cx: &Context, query: &Query) -> Answer {
     }
 }
 
-/// `PUT /v1/agent/join?address=`, several times. Nomad: what fails is told with success.
+/// `PUT /v1/agent/join?address=`, repeatable. As in Nomad, failures are reported in the body of
+/// a 200.
 pub(crate) fn join(cx: &Context, query: &Query) -> Answer {
     let addresses = addresses(query);
     if addresses.is_empty() {
@@ -149,7 +151,8 @@ pub(crate) fn join(cx: &Context, query: &Query) -> Answer {
     response::plain(query, &json!({ "num_joined": joined, "error": error, "warning": "" }))
 }
 
-/// `PUT /v1/agent/servers?address=`, several times: of a node whose servers have all moved.
+/// `PUT /v1/agent/servers?address=`, repeatable. Replaces the server list of a client whose servers
+/// have all moved.
 pub(crate) fn turn_to(cx: &Context, query: &Query) -> Answer {
     let addresses = addresses(query);
     if addresses.is_empty() {
@@ -160,12 +163,12 @@ pub(crate) fn turn_to(cx: &Context, query: &Query) -> Answer {
     Ok(Body::empty().into_response())
 }
 
-/// Those that a request names, each with its port.
+/// Returns the `address` parameters, with the default RPC port added where it is missing.
 fn addresses(query: &Query) -> Vec<String> {
     query.all("address").filter(|address| !address.is_empty()).map(address::of_server).collect()
 }
 
-/// `PUT /v1/agent/force-leave?node=`. Nomad: one that nobody knows has left.
+/// `PUT /v1/agent/force-leave?node=`. As in Nomad, an unknown name succeeds.
 pub(crate) async fn leave(cx: &Context, query: &Query) -> Answer {
     let missing = || HttpError::bad_request("missing node to force leave");
     let name = query.given("node").ok_or_else(missing)?;
@@ -176,24 +179,26 @@ pub(crate) async fn leave(cx: &Context, query: &Query) -> Answer {
     let is_alive = |one: &ServerHealth| one.silence.is_some_and(|silence| silence < ALIVE);
     let (alive, gone): (Vec<_>, Vec<_>) = known.partition(is_alive);
     if !alive.is_empty() && server.raft().members().len() == 1 {
-        let text = format!("server `{name}` is the only one: nobody would go on without it");
+        let text = format!("server `{name}` is the only server and cannot be removed");
         return Err(HttpError::ours(Kind::Conflict, text));
     }
     if alive.iter().any(|one| one.is_voter) && gone.is_empty() {
         let text = format!(
-            "server `{name}` is alive and votes: stop it first, or end with one that votes by `stead operator shrink -to 1`"
+            "server `{name}` is alive and a voter: stop it first, or reduce the cluster to \
+             one voter with `stead operator shrink -to 1`"
         );
         return Err(HttpError::ours(Kind::Conflict, text));
     }
     if let Some(one) = alive.first().filter(|_| gone.is_empty()) {
         let text = format!(
-            "server `{name}` is alive, and would be left out for good: stop it first, or take it out with `stead operator raft remove-peer \
-             -peer-id {}`",
+            "server `{name}` is alive and would be removed permanently: stop it first, or \
+             remove it with `stead operator raft remove-peer -peer-id {}`",
             one.id
         );
         return Err(HttpError::ours(Kind::Conflict, text));
     }
-    // One that lost its disk is another since, and may have the name of the one that is gone.
+    // A server that lost its disk rejoins with a new ID and may reuse its name. Remove only the
+    // dead entries.
     for one in gone {
         server.remove_server(&one.id).await.map_err(HttpError::refused)?;
     }

@@ -1,4 +1,4 @@
-//! ◇ `PUT /v1/search`: what begins with a prefix.
+//! `PUT /v1/search`: prefix search.
 
 use axum::body::Bytes;
 use serde::Deserialize;
@@ -16,20 +16,19 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// `PUT /v1/search`.
+/// Body of `PUT /v1/search`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct SearchRequest {
-    /// The beginning of an id.
     prefix: String,
-    /// Of what.
+    /// Resource type to search, or `all`.
     context: String,
 }
 
-/// So many of each context, no more.
+/// Maximum matches per context.
 const LIMIT: usize = 20;
 
-/// What is searched, in the order in which Nomad names them.
+/// Search contexts, in the order of Nomad's error message.
 const CONTEXTS: [&str; 12] = [
     "allocs",
     "jobs",
@@ -45,7 +44,7 @@ const CONTEXTS: [&str; 12] = [
     "host_volumes",
 ];
 
-/// These are found by the beginning of a UUID.
+/// Contexts that are searched by UUID prefix.
 const BY_ID: [&str; 4] = ["allocs", "nodes", "evals", "deployment"];
 
 /// `PUT /v1/search`.
@@ -53,7 +52,7 @@ pub(crate) fn prefix(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
     let request: SearchRequest = body::decode(sent)?;
     let prefix = request.prefix.as_str();
     let contexts: Vec<&str> = match request.context.as_str() {
-        // Nomad: what cannot be an id is not looked for among those.
+        // As in Nomad, UUID contexts are skipped if the prefix is not hexadecimal.
         "all" => {
             let is_id = prefix.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
             let found = CONTEXTS.into_iter().filter(|one| is_id || !BY_ID.contains(one));
@@ -96,13 +95,13 @@ pub(crate) fn prefix(cx: &Context, query: &Query, sent: &Bytes) -> Answer {
     )
 }
 
-/// Refuses who may not look for such things at all; of what is found, only what may be seen is told.
+/// Fails unless the caller may search the context. Matches are filtered separately.
 fn allow(query: &Query, context: &str) -> Result<(), HttpError> {
     const READ: &[Capability] = &[Capability::ReadJob];
     query.allow(match context {
         "nodes" => Right::Node(Level::Read),
         "plugins" => Right::Plugin(Level::List),
-        // These are looked at one by one.
+        // These are authorized per match.
         "node_pools" | "namespaces" | "vars" => return Ok(()),
         _ if query.namespace() == "*" => Right::Somewhere(READ),
         _ => Right::In(query.namespace(), READ),

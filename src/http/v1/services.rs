@@ -1,4 +1,4 @@
-//! ◇ `/v1/services` and `/v1/service/:name`: the catalogue of services.
+//! `/v1/services` and `/v1/service/<name>`: the service catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::query::{Query, unescape};
 use crate::response::{self, Answer};
 use crate::{blocking_query, list};
 
-/// `GET /v1/services`: names and tags, by namespace.
+/// `GET /v1/services`: service names and tags, grouped by namespace.
 pub(crate) async fn names(cx: &Context, query: &Query) -> Answer {
     query.check()?;
     let (after, wait) = query.wait()?;
@@ -63,7 +63,7 @@ pub(crate) async fn route(cx: &Context, method: &Method, path: &str, query: &Que
     }
 }
 
-/// The instances of a service.
+/// Lists the instances of a service.
 async fn one(cx: &Context, query: &Query, name: &str) -> Answer {
     query.check()?;
     let choice = query.given("choose").map(Choice::parse).transpose()?;
@@ -92,7 +92,7 @@ async fn one(cx: &Context, query: &Query, name: &str) -> Answer {
     response::with_next_token(response::indexed(query, index.max(1), &shown), page.next.as_deref())
 }
 
-/// In ascending order, each with its key.
+/// Keys the registrations for pagination and sorts them by key.
 fn rows(found: impl Iterator<Item = ServiceRegistration>) -> Vec<(String, ServiceRegistration)> {
     let mut rows: Vec<_> =
         found.map(|service| (format!("{}.{}", service.namespace, service.id), service)).collect();
@@ -100,7 +100,7 @@ fn rows(found: impl Iterator<Item = ServiceRegistration>) -> Vec<(String, Servic
     rows
 }
 
-/// What some allocations offer: those of a job, or one.
+/// Lists the services registered by a set of allocations.
 pub(crate) async fn of_allocs(
     cx: &Context,
     query: &Query,
@@ -116,7 +116,8 @@ pub(crate) async fn of_allocs(
     blocking_query::nouns(cx, query, &[topic], find, (view::value, shown)).await
 }
 
-/// `<number>|<key>`: so many instances, the same ones for a key as long as they are there.
+/// The `choose=<number>|<key>` parameter. Rendezvous hashing keeps the selection for a key stable
+/// while its instances exist.
 struct Choice {
     count: usize,
     key: String,

@@ -1,7 +1,8 @@
-//! ◇ `/v1/operator/snapshot`: the state as a file, and back.
+//! `/v1/operator/snapshot`: saves and restores the state.
 //!
-//! Either way the file is kept for a moment beside the server's data, under no name: Nomad's clients want its digest before
-//! its first byte, and a snapshot is looked through to its end before anything is touched.
+//! Both directions use an unnamed temporary file in the server's data directory. Nomad's clients
+//! need the digest before the first byte, and a restore validates the entire snapshot before it
+//! changes anything.
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write};
@@ -29,9 +30,10 @@ use crate::middleware::min_rate::{self, Paced};
 use crate::query::Query;
 use crate::response::Answer;
 
-/// What its keys are sealed under, or opened with: a passphrase, or the key itself.
+/// Header with the passphrase that wraps the snapshot's keys. A restore also accepts the key
+/// itself.
 const PASSPHRASE: &str = "x-stead-passphrase";
-/// About so many bytes of rows become one entry of the log.
+/// Approximate size of the rows in one Raft entry during a restore.
 const PART: usize = 256 * 1024;
 
 fn passphrase(headers: &HeaderMap) -> Option<String> {
@@ -40,10 +42,10 @@ fn passphrase(headers: &HeaderMap) -> Option<String> {
 }
 
 fn failed(error: &io::Error) -> HttpError {
-    HttpError::of(Kind::Internal, format!("snapshot: {error}"))
+    HttpError::of(Kind::Internal, format!("snapshot I/O failed: {error}"))
 }
 
-/// Runs what waits for the disk or counts for long.
+/// Runs disk- or CPU-bound work on the blocking pool.
 async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, HttpError> + Send + 'static,
 ) -> Result<T, HttpError> {
@@ -51,7 +53,7 @@ async fn apart<T: Send + 'static>(
     done.unwrap_or_else(|error| Err(HttpError::of(Kind::Internal, error.to_string())))
 }
 
-/// Hashes what is written.
+/// A writer that hashes its output.
 struct Hashed<W>(W, Sha256);
 
 impl<W: Write> Write for Hashed<W> {
@@ -69,7 +71,7 @@ impl<W: Write> Write for Hashed<W> {
 /// `GET /v1/operator/snapshot`.
 pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> Answer {
     let (server, passphrase) = (cx.server()?.clone(), passphrase(headers));
-    // Whoever chooses the passphrase has the key, and with it every variable and the management token.
+    // The passphrase unwraps the key, and with it every variable and the management token.
     if passphrase.is_some() {
         query.allow(Right::Management)?;
     }
@@ -85,7 +87,7 @@ pub(crate) async fn save(cx: &Context, query: &Query, headers: &HeaderMap) -> An
     Ok((headers, Body::from_stream(body)).into_response())
 }
 
-/// The state as a file that is read from its beginning, and its hash.
+/// Writes the snapshot to a temporary file. Returns the rewound file and its SHA-256 digest.
 fn written(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u8>)> {
     let state = server.state();
     let manifest = Manifest {
@@ -97,7 +99,7 @@ fn written(server: &Server, passphrase: Option<&str>) -> io::Result<(File, Vec<u
         keyring: server.keyring().sealed(passphrase),
         ..Manifest::default()
     };
-    // Each sealing gives another text, and the rows are gone through twice.
+    // Encrypt once: the rows are iterated twice, and each encryption gives a different ciphertext.
     let hidden = server.hidden_rows(&state).map_err(io::Error::other)?;
     let apart = [Table::Restoration, Table::AclTokens, Table::Nodes].map(Table::name);
     let others = || state.stored_rows().filter(|row| !apart.contains(&row.0.as_str()));
@@ -128,7 +130,7 @@ pub(crate) async fn restore(cx: &Context, request: Request<Body>) -> Answer {
     let (parts, rows) = mpsc::channel(1);
     let reading = tokio::task::spawn_blocking(move || pass_on(&file, &parts));
     let restored = server.restore(restorable, rows).await;
-    // It ends when nobody takes its rows any more.
+    // The reader exits when the receiver is dropped.
     drop(reading.await);
     restored.map_err(HttpError::refused)?;
     Ok(Body::empty().into_response())
@@ -166,7 +168,7 @@ fn looked_through(
     server.look_through(&manifest, told, rows)
 }
 
-/// Gives the rows of a snapshot in parts, for as long as somebody takes them.
+/// Sends the snapshot's rows in batches until the receiver is dropped.
 fn pass_on(file: &File, parts: &mpsc::Sender<Result<Vec<StoredRow>, ServerError>>) {
     let snapshot = match open(file) {
         Ok(snapshot) => snapshot,

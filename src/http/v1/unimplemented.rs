@@ -1,7 +1,7 @@
-//! ◇ Resources of later versions: lists are empty, single things are not there, writes say so.
+//! Stubs for CSI volumes, plugins and Nomad Enterprise routes.
 //!
-//! Clients ask for these lists beside others (the interface, `status`), so an empty
-//! answer serves them better than an error. What would change something is refused.
+//! Lists are empty, single objects are not found and writes return 501. UIs and `status` fetch
+//! these lists along with others, so an empty list works better than an error.
 
 use axum::http::Method;
 use axum::response::Response;
@@ -11,7 +11,7 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// An answer for `path` below `/v1/`, or none when it is not of these.
+/// Handles `path`, which follows `/v1/`. Returns `None` if it is not a stubbed route.
 pub(crate) fn route(method: &Method, path: &str, query: &Query) -> Option<Answer> {
     let get = *method == Method::GET;
     let (noun, rest) = path.split_once('/').unwrap_or((path, ""));

@@ -1,7 +1,7 @@
-//! ◇ `/v1/vars` and `/v1/var/<path>`: variables and their locks.
+//! `/v1/vars` and `/v1/var/<path>`: variables and their locks.
 //!
-//! Nomad: a conflict is answered with the variable that is there, as JSON that calls itself plain text; of one that another
-//! has locked only the name is told.
+//! As in Nomad, a conflict returns the current variable as JSON with a `text/plain` content type.
+//! If another caller holds its lock, only the path is returned.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::{blocking_query, body};
 
 type Written = Result<Result<stead_model::Variable, Contested>, ServerError>;
 
-/// `GET /v1/vars`, as far as who asks may know of it.
+/// `GET /v1/vars`. Lists only the variables that the caller may list.
 pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
     let prefix = query.text("prefix");
     let read = |state: &State| {
@@ -44,14 +44,14 @@ pub(crate) async fn list(cx: &Context, query: &Query) -> Answer {
     blocking_query::nouns(cx, query, &[Topic::Table(Table::Variables)], read, (seen, shown)).await
 }
 
-/// What a filter sees. Nomad: the fields stand behind the name of their struct.
+/// Returns the JSON that filters are evaluated on. Nomad nests the fields under `VariableMetadata`.
 fn seen(metadata: &VariableMetadata) -> Value {
     let mut fields = json!(Variable::metadata(metadata, now()));
     fields["Lock"] = fields.get("Lock").cloned().unwrap_or_default();
     json!({ "VariableMetadata": fields })
 }
 
-/// What the rest of a path names.
+/// Returns the key for the path after `/v1/var/`.
 pub(crate) fn key(query: &Query, path: &str) -> VariableKey {
     VariableKey::new(query.namespace(), query::unescape(path).trim_matches('/'))
 }
@@ -87,7 +87,7 @@ async fn show(cx: &Context, query: &Query, key: &VariableKey) -> Answer {
     response::indexed(query, index, &Variable::whole(variable, now()))
 }
 
-/// The variable that a write is about. Nomad: the namespace that the body names counts.
+/// Returns the key that a write targets. As in Nomad, a namespace in the body takes precedence.
 pub(crate) fn written_key(query: &Query, path: &str, sent: &Bytes) -> VariableKey {
     let named = key(query, path);
     let sent: Variable = body::decode(sent).unwrap_or_default();
@@ -131,7 +131,7 @@ async fn change_lock(
         }
         "lock-renew" => {
             let renewed = server.change_lock(key, LockOperation::Renew(lock.id)).await;
-            // Nomad: the one conflict that is a sentence.
+            // The only conflict for which Nomad returns a message instead of a variable.
             if matches!(renewed, Ok(Err(Contested::Locked))) {
                 let text = "attempting to modify locked variable";
                 return Err(HttpError::ours(Kind::Conflict, text));
@@ -151,7 +151,7 @@ async fn delete(cx: &Context, query: &Query, key: &VariableKey) -> Answer {
     }
 }
 
-/// The index that a variable must be at.
+/// Parses the `cas` parameter: the modify index that the variable must have.
 fn check_index(query: &Query) -> Result<Option<Index>, HttpError> {
     let parse = |text: &str| {
         text.parse().map_err(|_| {
@@ -163,7 +163,7 @@ fn check_index(query: &Query) -> Result<Option<Index>, HttpError> {
     query.given("cas").map(parse).transpose()
 }
 
-/// What became of a write. Items are told if some were sent.
+/// Builds the response to a write. Items are included only if the variable has any.
 fn told(query: &Query, key: &VariableKey, written: Written) -> Answer {
     match written {
         Ok(Ok(variable)) => {
@@ -193,7 +193,7 @@ fn conflict(query: &Query, key: &VariableKey, contested: Contested) -> Response 
     response::refused(there.modify_index, HttpError::ours(Kind::Conflict, text))
 }
 
-/// Nomad: what is wrong with a variable is told as by one server to another.
+/// Maps a server error. Nomad returns validation errors with their internal RPC prefix.
 fn refused(error: ServerError) -> Answer {
     match error {
         ServerError::Invalid(text) => {

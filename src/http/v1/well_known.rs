@@ -1,4 +1,5 @@
-//! ◇ `/.well-known/…`: what others need to check the tokens of tasks. Anybody may read it.
+//! `/.well-known/…`: the public keys and OIDC discovery document for verifying workload identities.
+//! Needs no token.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// How long the keys may be kept. A new root key signs at once unless it is published first, so not for long.
+/// Cache lifetime of the key set. It is short because a new root key signs immediately unless it is
+/// prepublished.
 const FRESH: Duration = Duration::from_mins(5);
 
 /// `/.well-known/<name>`.

@@ -1,10 +1,11 @@
-//! ◇ From the bytes of a layer to a directory, verified while they stream past.
+//! Unpacks a layer blob into a directory, verifying it as it streams.
 //!
 //! ```text
-//! blob → length, digest → gunzip | unzstd | as it is → limits, diff id → entries → files
+//! blob → size, digest → gzip | zstd | uncompressed → limits, diff ID → entries → files
 //! ```
-//! The compression is what the first bytes say, since media types lie. Everything runs in one blocking thread per
-//! layer; nothing is buffered but a few hundred kilobytes.
+//!
+//! Compression is detected from the magic bytes, because media types are unreliable. Each layer
+//! runs on one blocking thread and buffers only a few hundred kilobytes.
 
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, Read};
@@ -15,36 +16,36 @@ use crate::tar::{Entries, TarError};
 
 const BUFFER: usize = 256 << 10;
 
-/// Below this a layer may be as compressible as it likes.
+/// The compression ratio limit applies only above this uncompressed size.
 const RATIO_FREE: u64 = 1 << 30;
 
-/// What a layer must turn out to be.
+/// Digests and size that a layer must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Expected {
-    /// Digest and length of the blob, where the source states them.
+    /// Digest and size of the blob, if the source declares them.
     pub(crate) blob: Option<(Digest, u64)>,
-    /// Digest of the uncompressed archive, from the image's configuration.
+    /// Digest of the uncompressed archive, from the image config.
     pub(crate) diff_id: Digest,
 }
 
-/// What a layer turned out to be.
+/// Statistics of an unpacked layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Unpacked {
-    /// Uncompressed bytes.
+    /// Uncompressed size in bytes.
     pub(crate) size: u64,
     pub(crate) entries: u64,
 }
 
-/// Why a layer was not unpacked.
+/// Failure to unpack a layer.
 #[derive(Debug, thiserror::Error)]
 pub enum LayerError {
-    #[error("blob cannot be read")]
+    #[error("failed to read the blob")]
     Blob(#[source] io::Error),
-    #[error("blob has digest `{found}`, not the one it was asked for by")]
+    #[error("digest mismatch: blob has digest `{found}`")]
     Digest { found: Digest },
-    #[error("blob is longer than the {stated} bytes its manifest states")]
+    #[error("blob is larger than the {stated} bytes declared in its manifest")]
     Length { stated: u64 },
-    #[error("content has digest `{found}`, the image's configuration says `{diff_id}`")]
+    #[error("diff ID mismatch: content has digest `{found}`, but the image config expects `{diff_id}`")]
     DiffId { found: Digest, diff_id: Digest },
     #[error("archive")]
     Tar(#[source] TarError),
@@ -54,32 +55,33 @@ pub enum LayerError {
         #[source]
         source: EntryError,
     },
-    #[error("more than {0} entries: raise the image store's limit if the image is to be trusted")]
+    #[error("more than {0} entries: raise the image store's limit if you trust the image")]
     Entries(u64),
     #[error(
-        "more than {0} bytes unpacked: raise the image store's limit if the image is to be trusted"
+        "more than {0} bytes unpacked: raise the image store's limit if you trust the image"
     )]
     Bytes(u64),
     #[error(
-        "unpacks to more than {0} times its length: raise the image store's limit if the image is to be trusted"
+        "unpacks to more than {0} times its compressed size: raise the image store's limit if \
+         you trust the image"
     )]
     Ratio(u64),
-    #[error("temporary directory")]
+    #[error("failed to use the temporary directory")]
     Store(#[source] io::Error),
 }
 
-/// The limit that a stream has gone over, carried through `io::Error` by the readers between.
+/// The limit that a stream exceeded. Passed through the reader stack inside an `io::Error`.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 enum Over {
-    #[error("more bytes than allowed")]
+    #[error("size limit exceeded")]
     Bytes,
-    #[error("more compressed than allowed")]
+    #[error("compression ratio limit exceeded")]
     Ratio,
-    #[error("longer than stated")]
+    #[error("declared size exceeded")]
     Length,
 }
 
-/// The uncompressed stream, within its limits.
+/// The decompressed stream, with size and ratio limits enforced.
 struct Inflated<R: Read> {
     decoder: Decoder<R>,
     limit: UnpackLimit,
@@ -94,7 +96,7 @@ enum Decoder<R: Read> {
     Zstd(Box<zstd::stream::read::Decoder<'static, Blob<R>>>),
 }
 
-/// A blob that may not be longer than stated.
+/// A reader that fails once the blob exceeds its declared size.
 struct Stated<R> {
     reader: R,
     left: Option<u64>,
@@ -119,7 +121,7 @@ impl<R: Read> Decoder<R> {
         let blob = BufReader::with_capacity(BUFFER, Cursor::new(head).chain(blob));
         Ok(match magic {
             [0x1f, 0x8b, ..] => Self::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(blob))),
-            // A frame, or one of the skippable frames that may come before it.
+            // A zstd frame, or a skippable frame that may precede it.
             [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => {
                 Self::Zstd(Box::new(zstd::stream::read::Decoder::with_buffer(blob)?))
             }
@@ -136,7 +138,7 @@ impl<R: Read> Decoder<R> {
         buffered.get_ref().get_ref().1
     }
 
-    /// The rest of the blob, past what the decoder has taken.
+    /// Returns the part of the blob that the decoder has not consumed.
     fn rest(&mut self) -> &mut Blob<R> {
         match self {
             Self::Plain(blob) => blob,
@@ -165,8 +167,8 @@ impl<R: Read> Read for Inflated<R> {
     }
 }
 
-/// Unpacks `blob` below `root`, whose file system also holds the empty directory `discard`. On an error what was
-/// written so far is there: the caller removes it. Blocking.
+/// Unpacks `blob` below `root`. `discard` must be an empty directory on the same file system. On
+/// error, the caller must remove the partial output. Blocking.
 pub(crate) fn unpack<R: Read>(
     blob: R,
     expected: &Expected,
@@ -182,7 +184,7 @@ pub(crate) fn unpack<R: Read>(
     let written = write_all(&mut entries, Unpacker::new(root, discard), limit, stated);
     let stream = entries.get_mut();
     match written.and_then(|count| {
-        // What follows the end of the archive belongs to the digests.
+        // Bytes after the end of the archive count towards the digests.
         io::copy(stream, &mut io::sink()).map_err(|error| blame(error, limit, stated))?;
         Ok(count)
     }) {
@@ -201,7 +203,8 @@ pub(crate) fn unpack<R: Read>(
     }
 }
 
-/// A blob that is not what was asked for is the better answer than what was wrong inside it.
+/// Replaces a read or parse error with a digest mismatch if the blob is the wrong one, since that
+/// is the root cause.
 fn lie_or<R: Read>(
     error: LayerError,
     stream: &mut BufReader<Hashing<Inflated<R>>>,
@@ -211,7 +214,7 @@ fn lie_or<R: Read>(
     if !told || expected.blob.is_none() {
         return error;
     }
-    // Only a reader that lost its place tells nothing about the blob: see whether the rest can still be had.
+    // The digest is known only if the rest of the blob can still be read.
     let decoder = &mut stream.get_mut().get_mut().decoder;
     if io::copy(decoder.rest(), &mut io::sink()).is_err() {
         return error;
@@ -263,7 +266,7 @@ fn blame_tar(error: TarError, limit: UnpackLimit, stated: Option<u64>) -> LayerE
     }
 }
 
-/// Says which limit an error of the stream is, if it is one.
+/// Converts a stream error to a `LayerError`, recognizing exceeded limits.
 fn blame(error: io::Error, limit: UnpackLimit, stated: Option<u64>) -> LayerError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Over>()) {
         Some(Over::Bytes) => LayerError::Bytes(limit.bytes),

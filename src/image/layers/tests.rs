@@ -1,4 +1,4 @@
-//! Layers written into real directories. They need root, as an unpacker does.
+//! Tests that unpack layers into real directories. They require root.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,7 @@ use xattr::FileExt as _;
 
 use super::*;
 
-/// An archive in the making, able to say what `tar::Builder` refuses to.
+/// A tar builder that can also write entries which `tar::Builder` rejects.
 #[derive(Default)]
 struct Archive(Vec<u8>);
 
@@ -82,7 +82,7 @@ impl Archive {
     }
 }
 
-/// A directory with the layer's root in it, and things beside that root that must not change.
+/// A temporary directory with the layer's root, and files next to it that must not change.
 struct Place {
     dir: tempfile::TempDir,
 }
@@ -200,7 +200,7 @@ fn owners_modes_times_links_and_devices_are_kept() {
     let null = place.stat("null");
     assert_eq!((null.rdev(), null.permissions().mode() & 0o7777), (libc::makedev(1, 3), 0o666));
     assert_eq!(fs::read_link(place.root().join("bin/sh")).unwrap(), Path::new("/etc/../x"));
-    // Last written to when `sh` was made, and still as old as the archive says.
+    // Creating `sh` modified the directory, but it must still have the archive's mtime.
     assert_eq!(place.stat("bin").mtime(), 1_000_000);
     assert_eq!(place.stat(".").mtime(), 1_000_000);
 }
@@ -211,7 +211,7 @@ fn attributes_of_the_image_are_kept_and_the_hosts_are_not_taken() {
         return;
     }
     let place = Place::new();
-    // CAP_DAC_OVERRIDE and CAP_FOWNER: the value has a newline in it, and is not text.
+    // `CAP_DAC_OVERRIDE` and `CAP_FOWNER`. The value is binary and contains a newline.
     let capability: &[u8] = &[1, 0, 0, 2, 0x0a, 0, 0, 0, 0x0a, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let archive = Archive::default()
         .pax(&[
@@ -285,16 +285,17 @@ fn nothing_is_written_outside_by_dots_paths_or_links() {
     assert!(
         place
             .refused(Archive::default().file("../outside/new", "x"))
-            .contains("entry `../outside/new`: refused: path leads out")
+            .contains("entry `../outside/new`: refused: path escapes the image")
     );
     assert!(place.refused(Archive::default().file("a/../../outside/new", "x")).contains("`..`"));
     assert!(place.refused(Archive::default().file("a/.wh...", "x")).contains("whiteout"));
     let refused = place.refused(Archive::default().hard_link("link", "../outside/victim"));
-    assert!(refused.contains("hard link to `../outside/victim` refused"), "{refused}");
+    assert!(refused.contains("invalid hard link target `../outside/victim`"), "{refused}");
     let refused =
         place.refused(Archive::default().hard_link("link", &format!("{}/victim", outside(&place))));
     assert!(refused.contains("does not come before it in the same layer"), "{refused}");
-    // Through a link to the outside, absolute or relative: it stays in the layer, as if that were `/`.
+    // Absolute and relative symlinks to the outside resolve inside the layer, as if its root were
+    // `/`.
     let place = Place::new();
     let to = outside(&place);
     place
@@ -314,10 +315,10 @@ fn nothing_is_written_outside_by_dots_paths_or_links() {
         .unwrap();
     place.assert_outside_is_untouched();
     assert!(place.root().join("new").exists());
-    // A dangling link is not filled in.
+    // The target of a dangling symlink is not created.
     let refused =
         place.refused(Archive::default().symlink("hole", "/nowhere/at/all").file("hole/x", "x"));
-    assert!(refused.contains("entry `hole/x`: directory it is in"), "{refused}");
+    assert!(refused.contains("entry `hole/x`: failed to open the parent directory"), "{refused}");
 }
 
 #[test]
@@ -396,7 +397,7 @@ fn what_a_layer_claims_to_be_is_verified() {
         let other = Expected { blob: None, diff_id: Digest::of(b"other") };
         let error = Place::new().unpack(blob, &other, UnpackLimit::default()).unwrap_err();
         assert!(matches!(error, LayerError::DiffId { .. }), "{error}");
-        // Damage inside is told as what it comes from: another blob than the one asked for.
+        // Corruption inside the blob is reported as a digest mismatch.
         let mut damaged = blob.clone();
         damaged.truncate(blob.len() / 2);
         damaged.extend_from_slice(&[0xff; 3]);
@@ -424,12 +425,12 @@ fn a_layer_over_its_limits_is_refused_by_the_limit() {
         Place::new().unpack(&blob, &expected(&blob), limit),
         Err(LayerError::Bytes(1500))
     ));
-    // A bomb: two gibibytes of zeros after the archive, in a few kilobytes.
+    // A decompression bomb: 2 GiB of zeros after the archive, compressed to a few kilobytes.
     let mut bomb = zstd::encode_all(blob.as_slice(), 1).unwrap();
     bomb.extend(zstd::encode_all(io::repeat(0).take(2 << 30), 1).unwrap());
     let error = Place::new().unpack(&bomb, &expected(&blob), UnpackLimit::default()).unwrap_err();
     assert!(matches!(error, LayerError::Ratio(_)), "{error}");
-    // A file that is all hole takes no place, and is still refused for what it claims.
+    // A fully sparse file uses no disk space, but its apparent size still counts against the limit.
     let hole = Archive::default()
         .pax(&[
             ("GNU.sparse.map", b"0,0"),
@@ -442,7 +443,8 @@ fn a_layer_over_its_limits_is_refused_by_the_limit() {
     assert!(matches!(error, LayerError::Bytes(_)), "{error}");
 }
 
-/// What a hostile archive is made of: few names, so that entries meet, and every way to point elsewhere.
+/// Generates malicious entries. Few distinct names make entries collide, and the link targets try
+/// to escape the root.
 fn hostile_entry() -> impl Strategy<Value = (u8, String, String)> {
     let name = prop_oneof![
         4 => "[ab]".boxed(), 2 => Just("d".to_owned()).boxed(), 1 => Just("..".to_owned()).boxed(),
@@ -483,7 +485,8 @@ proptest! {
         let mut before = BTreeMap::new();
         tree(&outside, &mut before);
         let mut archive = Archive::default();
-        // Refused entries end a layer, so each goes into one of its own on top of what the others have made.
+        // A rejected entry aborts its layer, so unpack each entry as a separate layer into the same
+        // root.
         for (kind, path, link) in entries {
             let link = link.replace("OUTSIDE", outside.to_str().unwrap());
             let link = &link.as_bytes()[..link.len().min(100)];

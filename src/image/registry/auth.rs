@@ -1,8 +1,8 @@
-//! ◇ Requests to one registry with the credentials that open it.
+//! Authenticated requests to one registry repository.
 //!
-//! A request is sent with what opened the registry the last time, or with nothing; only when the registry asks for
-//! more does it get more, so a password goes to no registry that does not want it. Whatever a registry answers besides
-//! blobs is read up to a limit.
+//! A request first carries the cached `Authorization` header, or none. Credentials are sent only in
+//! response to a challenge, so a password never goes to a registry that does not require it. All
+//! responses except blobs have a size limit.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,19 +17,20 @@ use super::challenge::Challenge;
 use super::error::{RegistryError, Told, blame, refusal};
 use crate::credentials::Auth;
 
-/// Longer than any token, or what is said about an error.
+/// Maximum size of a token response.
 const MAX_TOKEN: u64 = 1 << 20;
 const MAX_ERROR: u64 = 64 * 1024;
-/// Passes kept; one more makes room by forgetting all, which costs a request each.
+/// Maximum size of the token cache. A full cache is cleared, which costs one extra request per
+/// repository.
 const MAX_PASSES: usize = 256;
 
-/// By registry, repository and credentials.
+/// `Authorization` headers by registry, repository and credentials.
 type Known = HashMap<(String, String, Auth), HeaderValue>;
 
-/// What opened a repository with some credentials the last time.
+/// Cache of the last `Authorization` header that each repository accepted.
 #[derive(Default)]
 pub(super) struct Passes {
-    /// Leaf: held for a look or an insert.
+    /// Leaf lock, held only for a lookup or an insert.
     known: Mutex<Known>,
 }
 
@@ -39,14 +40,14 @@ impl Passes {
     }
 }
 
-/// One repository of one registry.
+/// Client for one repository of a registry.
 pub(super) struct Access {
     pub(super) client: Client,
     pub(super) auth: Auth,
-    /// As people write it.
+    /// The registry as written in references.
     pub(super) registry: String,
     pub(super) repository: String,
-    /// Whether it may be spoken to without TLS.
+    /// Whether to use plain HTTP.
     pub(super) insecure: bool,
 }
 
@@ -58,7 +59,7 @@ struct Token {
     access_token: Option<String>,
 }
 
-/// The value of a header that nobody logs.
+/// Builds a header value that is marked sensitive, so that it is never logged.
 fn secret(text: String) -> Option<HeaderValue> {
     let mut value = HeaderValue::try_from(text).ok()?;
     value.set_sensitive(true);
@@ -74,7 +75,7 @@ impl Access {
         if self.insecure { "http" } else { "https" }
     }
 
-    /// The host that serves it: Docker's own is not the one that people write.
+    /// Returns the API host. For Docker Hub it differs from the name used in references.
     fn host(&self) -> &str {
         if self.registry == "docker.io" { "index.docker.io" } else { &self.registry }
     }
@@ -91,7 +92,8 @@ impl Access {
         RegistryError::Unauthorized { registry: self.registry.clone() }
     }
 
-    /// Asks for `path` below the repository, from byte `from` on. The answer is a success.
+    /// Sends a GET for `path` below the repository, starting at byte offset `from`. Any status
+    /// other than 200 or 206 is an error.
     pub(super) async fn get(
         &self,
         passes: &Passes,
@@ -108,7 +110,8 @@ impl Access {
             }
         };
         let response = self.ask(&url, accept, from, known.as_ref()).await?;
-        // Only the registry says where its password goes, not a host that it redirects to.
+        // Accept a challenge only from the registry itself. A redirect target must not control
+        // where the password is sent.
         if response.status() != StatusCode::UNAUTHORIZED || response.url().origin() != url.origin()
         {
             return self.success(response).await;
@@ -146,7 +149,7 @@ impl Access {
         request.send().await.map_err(|error| blame(&self.registry, error))
     }
 
-    /// What the registry wants to see, from the credentials there are.
+    /// Builds the `Authorization` header for the challenge in a 401 response.
     async fn authenticate(&self, refused: &Response) -> Result<HeaderValue, RegistryError> {
         let offered = refused.headers().get_all(WWW_AUTHENTICATE);
         let challenge = Challenge::choose(offered.iter().filter_map(|value| value.to_str().ok()));
@@ -165,13 +168,13 @@ impl Access {
         pass.ok_or_else(|| self.unauthorized())
     }
 
-    /// A token to read the repository with.
+    /// Fetches a bearer token with pull scope for the repository.
     async fn token(&self, realm: &str, service: Option<&str>) -> Result<String, RegistryError> {
         let mut url =
-            Url::parse(realm).map_err(|_| self.unusable("it gives tokens at what is no URL"))?;
-        // A password must not leave in the clear because a registry says so.
+            Url::parse(realm).map_err(|_| self.unusable("the token realm is not a valid URL"))?;
+        // A registry must not be able to make the client send a password in cleartext.
         if url.scheme() != "https" && !(self.insecure && url.scheme() == "http") {
-            return Err(self.unusable("it gives tokens where there is no TLS"));
+            return Err(self.unusable("the token realm does not use TLS"));
         }
         url.query_pairs_mut()
             .append_pair("scope", &format!("repository:{}:pull", self.repository))
@@ -184,9 +187,9 @@ impl Access {
         let response = self.success(response).await?;
         let bytes = self.bytes(response, "token", MAX_TOKEN).await?;
         let token: Token = serde_json::from_slice(&bytes)
-            .map_err(|_| self.unusable("it gave something else than a token"))?;
+            .map_err(|_| self.unusable("the token response is not valid JSON"))?;
         let token = token.token.or(token.access_token).filter(|token| !token.is_empty());
-        token.ok_or_else(|| self.unusable("it gave no token"))
+        token.ok_or_else(|| self.unusable("the token response contains no token"))
     }
 
     async fn success(&self, response: Response) -> Result<Response, RegistryError> {
@@ -194,12 +197,12 @@ impl Access {
         if matches!(status, StatusCode::OK | StatusCode::PARTIAL_CONTENT) {
             return Ok(response);
         }
-        // What is said beyond the limit, or after the connection broke, is not needed to know that it was refused.
+        // The status is enough to report the error if the body is too large or truncated.
         let text = self.bytes(response, "error", MAX_ERROR).await.unwrap_or_default();
         Err(refusal(&self.registry, status.as_u16(), &text))
     }
 
-    /// The body of an answer that is not long.
+    /// Reads a response body of at most `max_bytes`.
     pub(super) async fn bytes(
         &self,
         mut response: Response,

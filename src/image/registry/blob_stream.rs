@@ -1,18 +1,18 @@
-//! ◇ The way of a blob from the download to the thread that unpacks.
+//! Channel that carries a blob from its download to the unpacking thread.
 
 use std::io::{self, Read};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-/// A piece of a blob, or its proper end.
+/// A chunk of a blob, or the marker for a complete download.
 #[derive(Debug)]
 pub(crate) enum Chunk {
     Bytes(Bytes),
     End,
 }
 
-/// The receiving end, for the thread that unpacks.
+/// Blocking reader over the receiving end of the channel.
 #[derive(Debug)]
 pub(crate) struct Received {
     receiver: mpsc::Receiver<Chunk>,
@@ -32,9 +32,10 @@ impl Read for Received {
             match self.receiver.blocking_recv() {
                 Some(Chunk::Bytes(bytes)) => self.current = bytes,
                 Some(Chunk::End) => self.ended = true,
-                // Nobody sends any more: the pull was given up, or the sender knows why.
+                // The sender was dropped: the pull was cancelled, or the download failed and
+                // reports its own error.
                 None => {
-                    return Err(io::Error::new(io::ErrorKind::BrokenPipe, "download was given up"));
+                    return Err(io::Error::new(io::ErrorKind::BrokenPipe, "download was cancelled"));
                 }
             }
         }

@@ -1,16 +1,17 @@
-//! ◆ How a registry says who may ask: `WWW-Authenticate`, RFC 9110 §11.6.1 and the token protocol of Docker.
+//! Parses `WWW-Authenticate` challenges (RFC 9110 §11.6.1 and Docker's token protocol).
+//! Pure: no I/O, clock or randomness.
 
-/// What a registry wants to be shown.
+/// Authentication scheme that a registry requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Challenge {
-    /// Name and password.
+    /// User name and password.
     Basic,
-    /// A token, which `realm`, a URL, gives out for `service`.
+    /// A bearer token for `service`, issued at the URL `realm`.
     Bearer { realm: String, service: Option<String> },
 }
 
 impl Challenge {
-    /// The best of what the headers offer: a token before a password.
+    /// Picks a challenge from the headers, preferring `Bearer` to `Basic`.
     pub(super) fn choose<'a>(headers: impl Iterator<Item = &'a str>) -> Option<Self> {
         let mut found: Option<Self> = None;
         for challenge in headers.filter_map(Self::parse) {
@@ -22,7 +23,7 @@ impl Challenge {
         found
     }
 
-    /// Reads one header. Of several challenges in it the first counts, as registries send one.
+    /// Parses one header. Only its first challenge is read, because registries send one per header.
     fn parse(header: &str) -> Option<Self> {
         let header = header.trim();
         let (scheme, rest) = header.split_once(' ').unwrap_or((header, ""));
@@ -44,7 +45,7 @@ impl Challenge {
     }
 }
 
-/// `key=value` and `key="value"`, separated by commas.
+/// Parses comma-separated `key=value` and `key="value"` pairs.
 fn parameters(text: &str) -> Vec<(&str, String)> {
     let mut found = Vec::new();
     let mut rest = text;
@@ -62,7 +63,7 @@ fn parameters(text: &str) -> Vec<(&str, String)> {
     found
 }
 
-/// What is before the closing quote, without backslashes, and what comes after it.
+/// Returns the unescaped text up to the closing quote, and the remaining input.
 fn unquoted(text: &str) -> (String, &str) {
     let mut value = String::new();
     let mut chars = text.char_indices();

@@ -1,4 +1,5 @@
-//! ◆ Whose fault it is that a registry did not give what was asked for.
+//! Registry errors, and classification of HTTP and transport failures.
+//! Pure: no I/O, clock or randomness.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,13 +9,14 @@ use serde::Deserialize;
 use crate::credentials::CredentialsError;
 use crate::digest::Digest;
 
-/// Why a registry did not give what was asked for.
+/// Failure of a registry request.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
     #[error("not found in registry `{registry}`")]
     NotFound { registry: String },
     #[error(
-        "registry `{registry}` refuses: the image is private or does not exist, or the credentials are wrong"
+        "registry `{registry}` refuses access: the image is private or does not exist, or the \
+         credentials are wrong"
     )]
     Unauthorized { registry: String },
     #[error("registry `{registry}` is not reachable")]
@@ -24,55 +26,56 @@ pub enum RegistryError {
         source: Told,
     },
     #[error(
-        "registry `{registry}` is not trusted: give its certificate authority to the agent, or if it has no TLS list it there: client {{ insecure_registries = [\"{registry}\"] }}"
+        "registry `{registry}` is not trusted: add its CA certificate to the agent, or, if it \
+         has no TLS, set: client {{ insecure_registries = [\"{registry}\"] }}"
     )]
     Tls {
         registry: String,
         #[source]
         source: Told,
     },
-    #[error("registry `{registry}` is busy: it answered {status}")]
+    #[error("registry `{registry}` is busy: HTTP status {status}")]
     Busy { registry: String, status: u16 },
-    #[error("registry `{registry}` sent content of another digest than the one asked for")]
+    #[error("registry `{registry}` sent content that does not match the requested digest")]
     Digest {
         registry: String,
         #[source]
         source: Told,
     },
-    #[error("registry `{registry}` gave an answer that cannot be used")]
+    #[error("registry `{registry}` sent an invalid response")]
     Answer {
         registry: String,
         #[source]
         source: Told,
     },
     #[error(
-        "registry `{registry}` sent a longer {what} than any image has: {most} bytes are the limit"
+        "registry `{registry}` sent an oversized {what}: the limit is {most} bytes"
     )]
     TooLong { registry: String, what: &'static str, most: u64 },
-    #[error("docker configuration `{path}`")]
+    #[error("failed to read credentials from Docker config `{path}`")]
     Credentials {
         path: PathBuf,
         #[source]
         source: CredentialsError,
     },
-    #[error("cannot read `{path}`")]
+    #[error("failed to read `{path}`")]
     File {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("cannot set up TLS")]
+    #[error("failed to set up TLS")]
     Client(#[source] Told),
 }
 
-/// What a library or a remote has said, made safe for terminals and short.
+/// Text from a library or a remote server, truncated and stripped of control characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Told(String);
 
 impl Told {
     pub(crate) fn mismatch(wanted: &Digest, found: &Digest) -> Self {
-        Self(format!("asked for `{wanted}`, got `{found}`"))
+        Self(format!("expected `{wanted}`, got `{found}`"))
     }
 
     pub(super) fn new(error: &(dyn std::error::Error + 'static)) -> Self {
@@ -95,7 +98,7 @@ struct Refusal {
     code: String,
 }
 
-/// What a status that is no success, and the text that came with it, say.
+/// Converts an error status and its response body to a `RegistryError`.
 pub(super) fn refusal(registry: &str, status: u16, text: &[u8]) -> RegistryError {
     let registry = registry.to_owned();
     let refusals = serde_json::from_slice::<Refusals>(text).ok();
@@ -122,10 +125,10 @@ pub(super) fn refusal(registry: &str, status: u16, text: &[u8]) -> RegistryError
     }
 }
 
-/// What a request that brought no answer, or only a part of one, says about the registry.
+/// Converts a transport failure (no response, or a truncated one) to a `RegistryError`.
 pub(super) fn blame(registry: &str, error: reqwest::Error) -> RegistryError {
     let registry = registry.to_owned();
-    // A URL may have a signature in it.
+    // The URL may contain a signature.
     let error = error.without_url();
     let source = Told::new(&error);
     if is_tls(&error) {
@@ -137,7 +140,7 @@ pub(super) fn blame(registry: &str, error: reqwest::Error) -> RegistryError {
     }
 }
 
-/// Whether a request failed over certificates or the protocol of TLS, wherever in the chain that is told.
+/// Whether any error in the chain is a certificate or TLS protocol failure.
 fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -145,7 +148,7 @@ fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
             return true;
         }
         if let Some(error) = error.downcast_ref::<io::Error>() {
-            // io::Error hides the error it carries from source(), and one may carry another.
+            // `io::Error::source` skips the wrapped error, and wrapping can be nested.
             let is_cut_off = error.kind() == io::ErrorKind::UnexpectedEof;
             if is_cut_off && error.to_string().contains("tls handshake") {
                 return true;

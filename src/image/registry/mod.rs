@@ -1,8 +1,11 @@
-//! ◇ Registries over HTTP: manifests and blobs, with credentials, and errors that say whose fault it is.
+//! OCI distribution client: fetches manifests and blobs over HTTP, with authentication.
 //!
-//! The client is made at the first pull, not at start: reading the machine's certificates takes longer than starting a
-//! container. Plain HTTP is spoken only with registries that are listed, on loopback too: any user of the machine can
-//! listen there. Nothing but blobs is read without a limit, and blobs are never held. Proxy variables of the agent's environment are ignored; a proxy is a setting.
+//! The HTTP client is created on the first pull, because loading the host's CA certificates takes
+//! longer than starting a container. Plain HTTP is used only for registries listed as insecure.
+//! That includes loopback, where any local user can listen.
+//!
+//! Layer blobs are streamed; every other response has a size limit. Proxy environment variables are
+//! ignored: a proxy must be configured explicitly.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,24 +33,25 @@ pub use error::RegistryError;
 pub(crate) use error::Told;
 
 const MANIFEST_TIMEOUT: Duration = Duration::from_mins(1);
-/// How often a broken download is taken up again where it broke, and how long to wait the first time.
+/// Maximum number of times an interrupted download is resumed.
 const RESUMES: u32 = 4;
 const RESUME_AFTER: Duration = Duration::from_millis(200);
-/// What registries agree to take as a manifest at most.
+/// Maximum manifest size, the limit that registries commonly accept.
 const MAX_MANIFEST: u64 = 4 << 20;
 
-/// How registries are reached. The default: HTTPS with the machine's certificates, no credentials, no proxy.
+/// Registry connection settings. The default is HTTPS with the host's CA certificates, no
+/// credentials and no proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RegistryConfig {
-    /// `host` or `host:port`, as in references, that are spoken to without TLS.
+    /// Registries to contact over plain HTTP, as `host` or `host:port` exactly as in references.
     pub insecure: Vec<String>,
-    /// docker's `config.json`; only its `auths` are read.
+    /// Path of Docker's `config.json`. Only `auths` is read.
     pub docker_config: Option<PathBuf>,
-    /// How the network is reached where they are.
+    /// Proxy and CA settings.
     pub way: Way,
 }
 
-/// Every registry, asked by one agent.
+/// The HTTP client and token cache shared by all of the agent's pulls.
 #[derive(Default)]
 pub(crate) struct Registries {
     config: RegistryConfig,
@@ -55,7 +59,7 @@ pub(crate) struct Registries {
     passes: Arc<Passes>,
 }
 
-/// One image of one registry, with the credentials that open it.
+/// One image in a registry, with the credentials to pull it.
 pub(crate) struct Remote {
     access: Access,
     passes: Arc<Passes>,
@@ -68,7 +72,7 @@ impl Registries {
         Self { config, client: OnceCell::new(), passes: Arc::default() }
     }
 
-    /// Prepares to ask for an image. Nothing is sent yet.
+    /// Creates the handle for pulling an image. Sends no request.
     pub(crate) async fn remote(&self, name: &Name, auth: &Auth) -> Result<Remote, RegistryError> {
         let auth = match auth {
             Auth::Configured => self.configured(name.registry())?,
@@ -113,7 +117,7 @@ impl std::fmt::Debug for Registries {
 }
 
 impl Remote {
-    /// The bytes of the manifest the name leads to, or of the one with `digest`.
+    /// Fetches the manifest with `digest`, or the one that the image's reference resolves to.
     pub(crate) async fn manifest(&self, digest: Option<&Digest>) -> Result<Vec<u8>, RegistryError> {
         let wanted = digest.map_or_else(|| self.wanted.clone(), Digest::to_string);
         let (path, accept) = (format!("manifests/{wanted}"), ACCEPTED.join(", "));
@@ -129,7 +133,7 @@ impl Remote {
         RegistryError::Unreachable { registry, source: Told::new(error) }
     }
 
-    /// A small blob as a whole, verified.
+    /// Downloads a small blob into memory and verifies its digest.
     pub(crate) async fn blob(
         &self,
         blob: &Descriptor,
@@ -142,13 +146,13 @@ impl Remote {
             while let Some(Chunk::Bytes(chunk)) = receiver.recv().await {
                 bytes.extend_from_slice(&chunk);
                 if bytes.len() as u64 > most {
-                    // Else the sender would wait for room for ever.
+                    // Otherwise the sender would block forever on the full channel.
                     receiver.close();
                     let registry = registry.clone();
                     return Err(RegistryError::TooLong { registry, what: "configuration", most });
                 }
             }
-            // Told here so that a sender waiting for room goes on to fail.
+            // Closing the channel wakes a blocked sender.
             receiver.close();
             Ok(())
         };
@@ -163,8 +167,8 @@ impl Remote {
         Err(RegistryError::Digest { registry, source })
     }
 
-    /// Sends the blob's bytes and then its end, taking a broken download up again. Ends early, and well, when nobody
-    /// receives any more. The receiver verifies the digest.
+    /// Streams a blob to `sender`, followed by `Chunk::End`. Resumes interrupted downloads. Returns
+    /// `Ok` early if the receiver is closed. The receiver must verify the digest.
     pub(crate) async fn send(
         &self,
         blob: &Descriptor,
@@ -176,7 +180,7 @@ impl Remote {
         loop {
             match self.send_from(blob, &mut sent, sender).await {
                 Err(Broken::Off(error)) if left > 0 => {
-                    tracing::info!(registry = %self.access.registry, blob = %blob.digest, sent, error = %Told::new(&error), "download broke off; taking it up again");
+                    tracing::info!(registry = %self.access.registry, blob = %blob.digest, sent, error = %Told::new(&error), "blob download interrupted; resuming");
                     tokio::time::sleep(wait).await;
                     (wait, left) = (wait * 2, left - 1);
                 }
@@ -195,11 +199,12 @@ impl Remote {
         let path = format!("blobs/{}", blob.digest);
         let asked = self.access.get(&self.passes, &path, "*/*", *sent).await;
         let mut response = asked.map_err(|error| match error {
-            // It was there a moment ago.
+            // The registry was reachable earlier in this download, so retry.
             RegistryError::Unreachable { .. } if *sent > 0 => Broken::Off(error),
             error => Broken::Refused(error),
         })?;
-        // One that does not know ranges sends everything: pass over what was sent.
+        // A registry without range support resends the whole blob. Skip the bytes already
+        // delivered.
         let is_part = response.status() == StatusCode::PARTIAL_CONTENT;
         let mut skip = if is_part { 0 } else { *sent };
         loop {
@@ -219,9 +224,9 @@ impl Remote {
     }
 }
 
-/// Why a download stopped.
+/// Reason a download stopped.
 enum Broken {
-    /// In the middle: worth another try.
+    /// The transfer was interrupted and can be resumed.
     Off(RegistryError),
     Refused(RegistryError),
 }

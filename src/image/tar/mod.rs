@@ -1,8 +1,11 @@
-//! ◆ Walks a tar stream: one entry after the other, each with everything its extension headers say.
+//! Streaming tar reader that yields each entry with its extension headers applied.
 //!
-//! The `tar` crate reads the 512-byte blocks; the walk is ours, because images and artifacts are hostile input: extension
-//! headers are bounded before they are in memory, PAX records are read by length, and where readers of tar
-//! disagree this one does what Go's does, which wrote and checked nearly every image there is.
+//! The `tar` crate decodes the 512-byte headers, but iteration is implemented here because images
+//! and artifacts are untrusted input. Extension headers are size-checked before they are buffered,
+//! and PAX records are parsed by length. Where tar readers disagree, this one follows Go's, which
+//! produced and verified nearly all images.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::io::{self, Read};
 
@@ -14,10 +17,10 @@ mod sparse;
 
 const BLOCK: usize = 512;
 
-/// The longest extension header: as Go's reader allows.
+/// Maximum size of an extension header, the same as in Go's reader.
 const MAX_EXTENSION: u64 = 1 << 20;
 
-/// What an entry is.
+/// Type of a tar entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     File,
@@ -29,42 +32,42 @@ pub enum Kind {
     Fifo,
 }
 
-/// A piece of a file with holes.
+/// A data region of a sparse file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
     pub offset: u64,
     pub length: u64,
 }
 
-/// One entry. Names are bytes as the archive has them: nothing here says that they are safe to open.
+/// A tar entry. Paths are the archive's raw bytes and are not validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub kind: Kind,
     pub path: Vec<u8>,
-    /// The target of a link.
+    /// Target of a symlink or hard link.
     pub link: Vec<u8>,
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
-    /// Seconds and nanoseconds since the epoch.
+    /// Seconds and nanoseconds since the Unix epoch.
     pub mtime: (i64, u32),
-    /// The length of a file, holes included.
+    /// File size in bytes, including holes.
     pub size: u64,
-    /// Where the stored bytes belong, when the file has holes.
+    /// The data regions, if the file is sparse.
     pub map: Option<Vec<Extent>>,
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Why a stream is not a tar archive that can be unpacked.
+/// Failure to read a tar archive.
 #[derive(Debug, thiserror::Error)]
 pub enum TarError {
-    #[error("archive cannot be read")]
+    #[error("failed to read the archive")]
     Read(#[source] io::Error),
     #[error("archive ends in the middle of an entry")]
     Truncated,
-    #[error("archive header at byte {at} has a wrong checksum")]
+    #[error("archive header at byte {at} has an invalid checksum")]
     Checksum { at: u64 },
-    #[error("archive header at byte {at} has a bad `{field}`")]
+    #[error("archive header at byte {at} has an invalid `{field}`")]
     Field { at: u64, field: &'static str },
     #[error("archive header at byte {at}")]
     Pax {
@@ -76,25 +79,26 @@ pub enum TarError {
     Extension { at: u64, size: u64 },
     #[error("archive header at byte {at} has the type `{kind}`, which is not supported")]
     Kind { at: u64, kind: char },
-    #[error("file with holes at byte {at} has a map that does not fit it")]
+    #[error("sparse file at byte {at} has an invalid map")]
     Sparse { at: u64 },
     #[error("archive has data after a lone block of zeros at byte {at}")]
     LoneZeros { at: u64 },
 }
 
-/// The entries of a stream. The data of an entry is read from here before the next entry is asked for.
+/// Reader over the entries of a stream. Its `Read` implementation yields the data of the current
+/// entry.
 #[derive(Debug)]
 pub struct Entries<R> {
     reader: R,
     position: u64,
-    /// Bytes of the current entry's data that were not read yet.
+    /// Unread data bytes of the current entry.
     left: u64,
     padding: u64,
-    /// Passes over bytes; says how many there were.
+    /// Skips bytes and returns how many were skipped.
     pass: fn(&mut R, u64) -> io::Result<u64>,
 }
 
-/// What the extension headers before an entry have said.
+/// Values from the extension headers that precede an entry.
 #[derive(Default)]
 struct Said {
     path: Option<Vec<u8>>,
@@ -107,7 +111,7 @@ impl<R: Read> Read for Entries<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(buffer.len());
         if most == 0 {
-            // Some decoders take a question for nothing for their end.
+            // Some decoders treat a zero-length read as the end of the stream.
             return Ok(0);
         }
         let read = self.reader.read(&mut buffer[..most])?;
@@ -127,7 +131,8 @@ impl<R: Read> Entries<R> {
         Self { reader, position: 0, left: 0, padding: 0, pass }
     }
 
-    /// The entries of a file at its beginning, whose data is passed over without being read.
+    /// Creates a reader that skips entry data by seeking. `reader` must be at the start of the
+    /// archive.
     pub fn seeking(reader: R) -> Self
     where
         R: io::Seek,
@@ -140,17 +145,18 @@ impl<R: Read> Entries<R> {
         Self { reader, position: 0, left: 0, padding: 0, pass }
     }
 
-    /// How many bytes of the archive were read: after an entry, where its data begins.
+    /// Returns the offset in the archive. Directly after [`Self::next`], this is the start of the
+    /// entry's data.
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// The stream, after the last entry or an error.
+    /// Returns the underlying stream, for use after the last entry or an error.
     pub fn get_mut(&mut self) -> &mut R {
         &mut self.reader
     }
 
-    /// The next entry; `None` at the end of the archive.
+    /// Returns the next entry, or `None` at the end of the archive.
     #[expect(clippy::should_implement_trait, reason = "the entry's data is read from `self`")]
     pub fn next(&mut self) -> Result<Option<Entry>, TarError> {
         let mut said = Said::default();
@@ -176,7 +182,7 @@ impl<R: Read> Entries<R> {
         }
     }
 
-    /// The next header block; `None` at the end.
+    /// Reads the next header block, or returns `None` at the end of the archive.
     fn header(&mut self) -> Result<Option<Header>, TarError> {
         let at = self.position;
         let mut header = Header::new_old();
@@ -200,7 +206,7 @@ impl<R: Read> Entries<R> {
         Ok(Some(header))
     }
 
-    /// Fills one block; false when the stream ends before its first byte.
+    /// Reads one block. Returns false if the stream ends before its first byte.
     fn block(&mut self, block: &mut [u8]) -> Result<bool, TarError> {
         let mut filled = 0;
         while filled < block.len() {
@@ -216,7 +222,7 @@ impl<R: Read> Entries<R> {
         Ok(true)
     }
 
-    /// Passes over what is left of the current entry.
+    /// Skips the rest of the current entry.
     fn skip(&mut self) -> Result<(), TarError> {
         let amount = self.left.saturating_add(self.padding);
         self.left = 0;
@@ -273,7 +279,7 @@ impl<R: Read> Entries<R> {
             .unwrap_or_else(|| header.path_bytes().into_owned());
         let kind = kind(at, header, &path)?;
         let stored = pax.size.unwrap_or(size);
-        // As Go: these have no data, whatever their header says.
+        // As in Go, only regular files have data, whatever size the header declares.
         self.begin(if kind == Kind::File { stored } else { 0 });
         let id = |number: u64, name: &'static str| {
             u32::try_from(number).map_err(|_| TarError::Field { at, field: name })
@@ -291,7 +297,7 @@ impl<R: Read> Entries<R> {
             gid: id(pax.gid.map_or_else(|| number("gid", &old.gid, header.gid()), Ok)?, "gid")?,
             mtime: match pax.mtime {
                 Some(mtime) => mtime,
-                // A time before the epoch or after the sun: not worth refusing an image for.
+                // An out-of-range mtime is no reason to reject an image.
                 None => (header.mtime().ok().and_then(|t| i64::try_from(t).ok()).unwrap_or(0), 0),
             },
             size: if kind == Kind::File { stored } else { 0 },
@@ -319,7 +325,7 @@ fn kind(at: u64, header: &Header, path: &[u8]) -> Result<Kind, TarError> {
         Ok((number(header.device_major())?, number(header.device_minor())?))
     };
     Ok(match header.entry_type() {
-        // Before there was a type for directories, the name said it.
+        // Pre-POSIX archives mark directories with a trailing slash.
         EntryType::Regular if header.as_old().linkflag[0] == 0 && path.ends_with(b"/") => {
             Kind::Directory
         }
@@ -340,7 +346,7 @@ fn kind(at: u64, header: &Header, path: &[u8]) -> Result<Kind, TarError> {
     })
 }
 
-/// Some writers leave a number out.
+/// Whether a numeric field is empty, as some writers leave it.
 fn blank(field: &[u8]) -> bool {
     field.iter().all(|byte| matches!(byte, 0 | b' '))
 }
@@ -351,7 +357,7 @@ fn until_zero(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// The sum of the block's bytes with its checksum field as spaces, unsigned and signed.
+/// Computes the unsigned and signed header checksums, with the checksum field read as spaces.
 fn checksums(block: &[u8; BLOCK]) -> (u32, i64) {
     let bytes = || block[..148].iter().chain(&[b' '; 8]).chain(&block[156..]);
     (

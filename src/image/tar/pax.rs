@@ -1,10 +1,13 @@
-//! ◆ PAX extended headers: `length key=value\n` records, read by their length and nothing else.
+//! Parses PAX extended headers. Each record is `length key=value` and a newline, and is delimited
+//! only by its length.
 //!
-//! Values are bytes: file capabilities hold newlines and zeros, so splitting at newlines would both lose them
-//! and let an archive hide records from one reader that another one sees.
+//! Values are bytes. File capabilities contain newlines and NULs, so splitting on newlines would
+//! corrupt them. It would also let an archive show different records to different readers.
+//!
+//! Pure: no I/O, clock or randomness.
 
-/// The records that matter for unpacking. A record with an empty value withdraws an earlier one, except an
-/// extended attribute, whose value may be empty.
+/// The PAX records needed for unpacking. An empty value unsets an earlier record, except for
+/// xattrs, which may be empty.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Pax {
     pub(super) path: Option<Vec<u8>>,
@@ -18,21 +21,21 @@ pub(super) struct Pax {
     pub(super) sparse: Sparse,
 }
 
-/// GNU's records for files with holes, in the three forms it has had.
+/// GNU sparse file records, formats 0.0, 0.1 and 1.0.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Sparse {
     pub(super) name: Option<Vec<u8>>,
     pub(super) real_size: Option<u64>,
-    /// Offsets and lengths in turn: forms 0.0 and 0.1.
+    /// Alternating offsets and lengths (formats 0.0 and 0.1).
     pub(super) map: Vec<u64>,
-    /// Form 1.0: the map stands before the data.
+    /// Whether the map precedes the file data (format 1.0).
     pub(super) map_in_data: bool,
 }
 
-/// The record that is wrong, by its key where it has one.
+/// An invalid PAX record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PaxError {
-    #[error("extended header is damaged: a record does not end where its length says")]
+    #[error("extended header is corrupt: a record does not match its declared length")]
     Damaged,
     #[error("extended header: `{key}` has the value `{value}`, which is not a number in range")]
     Number { key: String, value: String },
@@ -41,7 +44,7 @@ pub enum PaxError {
 impl Pax {
     pub(super) fn parse(mut bytes: &[u8]) -> Result<Self, PaxError> {
         let mut pax = Self::default();
-        // Some writers pad the last block with zeros and count them in.
+        // Some writers pad the last block with NULs and include them in the size.
         while bytes.first().is_some_and(|byte| *byte != 0) {
             let (key, value, rest) = record(bytes)?;
             pax.take(key, value)?;
@@ -86,9 +89,9 @@ impl Pax {
 
 type Record<'a> = (&'a [u8], &'a [u8], &'a [u8]);
 
-/// The first record's key and value, and what follows it.
+/// Splits off the first record. Returns its key, its value and the remaining bytes.
 fn record(bytes: &[u8]) -> Result<Record<'_>, PaxError> {
-    // 20 digits are more than any length in memory needs.
+    // Any valid length has fewer than 20 digits.
     let space = bytes.iter().take(20).position(|byte| *byte == b' ').ok_or(PaxError::Damaged)?;
     let length = digits(&bytes[..space])
         .and_then(|length| usize::try_from(length).ok())
@@ -121,7 +124,7 @@ fn refuse(key: &[u8], value: &[u8]) -> PaxError {
     PaxError::Number { key: text(key), value: text(value) }
 }
 
-/// Decimal seconds, perhaps negative, perhaps with a fraction.
+/// Parses decimal seconds with an optional sign and fraction.
 fn time(key: &[u8], value: &[u8]) -> Result<(i64, u32), PaxError> {
     let (negative, rest) = value.strip_prefix(b"-").map_or((false, value), |rest| (true, rest));
     let mut parts = rest.splitn(2, |byte| *byte == b'.');

@@ -1,4 +1,4 @@
-//! ◆ Where the stored bytes of a file with holes belong, in the forms GNU tar has written it.
+//! Reads the sparse file maps of GNU tar. Pure: no I/O, clock or randomness.
 
 use std::io::Read;
 
@@ -6,11 +6,11 @@ use tar::Header;
 
 use super::{BLOCK, Entries, Entry, Extent, TarError};
 
-/// The longest map of a file with holes.
+/// Maximum number of extents in a sparse file.
 const MAX_EXTENTS: usize = 1 << 18;
 
 impl<R: Read> Entries<R> {
-    /// The old form: four pieces in the header, more in blocks after it.
+    /// Reads the old GNU format: four extents in the header, and more in the following blocks.
     pub(super) fn gnu_sparse(
         &mut self,
         at: u64,
@@ -40,7 +40,7 @@ impl<R: Read> Entries<R> {
         self.set_map(at, &map, real, entry)
     }
 
-    /// Form 1.0: decimal lines before the data, filled up to a block.
+    /// Reads PAX format 1.0: decimal lines before the data, padded to a block boundary.
     pub(super) fn map_in_data(&mut self, at: u64) -> Result<Vec<u64>, TarError> {
         let mut numbers = Vec::new();
         let mut wanted = None;
@@ -69,7 +69,7 @@ impl<R: Read> Entries<R> {
                             Some(_) => numbers.push(value),
                         }
                     }
-                    // The filling, once all numbers were seen.
+                    // Padding after the last number.
                     0 if wanted.is_some_and(|wanted| numbers.len() == wanted) => break,
                     _ => return Err(TarError::Sparse { at }),
                 }
@@ -81,7 +81,8 @@ impl<R: Read> Entries<R> {
         Ok(numbers)
     }
 
-    /// The pieces must follow each other, lie within the file and be as long as what is stored.
+    /// Validates and stores the map. Extents must be in order, lie within the file, and add up to
+    /// the stored size.
     pub(super) fn set_map(
         &mut self,
         at: u64,

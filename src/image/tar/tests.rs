@@ -1,4 +1,4 @@
-//! The walk compared with the `tar` crate's writer and reader, and fed what is damaged.
+//! Tests of the tar reader against the `tar` crate, and on corrupt input.
 
 use std::io::Read as _;
 
@@ -47,7 +47,7 @@ fn pax(records: &[(&str, &str)]) -> Vec<u8> {
         .append_pax_extensions(records.iter().map(|(key, value)| (*key, value.as_bytes())))
         .unwrap();
     let mut bytes = builder.into_inner().unwrap();
-    // Without the end marker.
+    // Strip the end-of-archive marker.
     bytes.truncate(bytes.len() - 1024);
     bytes
 }
@@ -80,7 +80,8 @@ fn what_extension_headers_say_belongs_to_the_next_entry_only() {
 
 #[test]
 fn a_size_in_an_extension_header_is_not_the_size_of_another_extension_header() {
-    // The parser differential of CVE-2025-62518: a hidden archive between two readings of a size.
+    // The parser differential of CVE-2025-62518, where two interpretations of a size hide a nested
+    // archive.
     let name = "n".repeat(150);
     let mut bytes = pax(&[("size", "3")]);
     bytes.extend(block(
@@ -217,7 +218,7 @@ proptest! {
                 *place = byte;
             }
         }
-        // Make the checksums right again, so that the damage gets further than the first check.
+        // Fix the checksums, so that the corruption gets past the first check.
         for start in (0..bytes.len()).step_by(512) {
             let mut header = Header::new_old();
             header.as_mut_bytes().copy_from_slice(&bytes[start..start + 512]);

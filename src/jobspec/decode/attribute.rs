@@ -1,4 +1,5 @@
-//! ◆ Values of attributes: computed, converted to the kind that the table demands, and written as JSON.
+//! Evaluates attributes and converts them to the JSON type that the schema requires.
+//! Pure: no I/O, clock or randomness.
 
 use serde_json::Value as Out;
 use stead_model::duration;
@@ -13,7 +14,7 @@ use crate::value::{Number, Type, Value};
 const UNSUITABLE: &str = "Unsuitable value type";
 
 impl Decoder<'_, '_> {
-    /// The JSON of an attribute; `None` if something was complained about.
+    /// Returns an attribute's JSON value, or `None` after reporting an error.
     pub(super) fn attribute_value(
         &mut self,
         field: &Field,
@@ -44,12 +45,12 @@ impl Decoder<'_, '_> {
         }
     }
 
-    /// `env { A = "b" }`
+    /// Decodes a block of strings, such as `env { A = "b" }`.
     pub(super) fn text_block(&mut self, body: &Body, scope: &Scope<'_>) -> Object {
         self.map_block(body, scope, Kind::Text)
     }
 
-    /// `header { A = ["b"] }`
+    /// Decodes a block of string lists, such as `header { A = ["b"] }`.
     pub(super) fn texts_block(&mut self, body: &Body, scope: &Scope<'_>) -> Object {
         self.map_block(body, scope, Kind::Texts)
     }
@@ -72,7 +73,7 @@ impl Decoder<'_, '_> {
     }
 }
 
-/// Whether an expression is an object written in place.
+/// Returns whether an expression is an object literal.
 pub(super) fn is_object(expression: &Expression) -> bool {
     matches!(expression.node, Node::Object(_))
 }
@@ -158,14 +159,14 @@ fn whole(number: &Number, Range(low, high): Range) -> Result<Out, String> {
         .unwrap_or(Out::Null))
 }
 
-/// Nomad: the fraction is cut off, then all bits but the lowest eight.
+/// As in Nomad, truncates the fraction and keeps the low eight bits.
 fn eight_bits(number: &Number) -> Out {
     let whole = number.trunc().to_i128().unwrap_or(0);
     let low = u8::try_from(whole.rem_euclid(256)).unwrap_or(0);
     Out::from(i8::from_ne_bytes([low]))
 }
 
-/// A value as JSON: whole numbers that fit stay whole, others become floats.
+/// Converts a value to JSON. Integers that fit in `i64` stay integers; other numbers become floats.
 pub(crate) fn free_json(value: &Value) -> Out {
     match value {
         Value::Null(_) => Out::Null,
@@ -185,7 +186,7 @@ pub(crate) fn free_json(value: &Value) -> Out {
     }
 }
 
-/// A float as Go prints it: below 10^21 without an exponent, so a whole one has no point.
+/// Converts a float as Go prints it: integral values below 10^21 have no exponent or decimal point.
 pub(crate) fn float(value: f64) -> Out {
     let text = value.to_string();
     let whole = value.abs() < 1e21 && !text.contains('.');

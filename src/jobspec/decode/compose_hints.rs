@@ -1,10 +1,12 @@
-//! ◆ Words of Docker Compose that people bring along, and what says the same in a job.
+//! Error hints that map Docker Compose keys to their job file equivalents.
+//! Pure: no I/O, clock or randomness.
 
-/// Nothing here has two arguments in a block on one line: that is refused, and people copy what they read.
+/// Hints by Compose key. Users copy these snippets, so each must be valid HCL: at most one argument
+/// in a single-line block.
 const WORDS: &[(&str, &str)] = &[
     (
         "depends_on",
-        "a service that is waited for is read with `nomadService` in a template; what must have ended before is a task with \
+        "wait for a service with `nomadService` in a template, or run a task first with \
          `lifecycle { hook = \"prestart\" }`",
     ),
     ("env_file", "use a `template` with `data = file(\"app.env\")` and `env = true`"),
@@ -15,8 +17,8 @@ const WORDS: &[(&str, &str)] = &[
     ("mem_limit", "use `resources { memory = 256 }`"),
     (
         "ports",
-        "use `port \"http\" { static = 8080 }` in the `network` of the group, with `to` for another port inside, and \
-         `config { ports = [\"http\"] }` in the task",
+        "use `port \"http\" { static = 8080 }` in the `network` of the group, with `to` for a \
+         different container port, and `config { ports = [\"http\"] }` in the task",
     ),
     ("replicas", "use `count = 2` in the group"),
     (
@@ -25,8 +27,9 @@ const WORDS: &[(&str, &str)] = &[
     ),
 ];
 
-/// What to write instead of `word`, as the end of a sentence; nothing when it is none of them.
+/// Returns the hint to append to an error about `word`, or an empty string if it is not a Compose
+/// key.
 pub(crate) fn instead(word: &str) -> String {
     let found = WORDS.iter().find(|(known, _)| *known == word);
-    found.map_or_else(String::new, |(_, what)| format!(" It is a word of Docker Compose: {what}."))
+    found.map_or_else(String::new, |(_, what)| format!(" This is a Docker Compose key: {what}."))
 }

@@ -1,4 +1,5 @@
-//! ◆ `dynamic "name" { for_each … content { … } }`: blocks made from collections.
+//! Expands `dynamic` blocks, which generate one block for each element of a collection.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,10 +12,10 @@ use crate::syntax::{Attribute, Block, Body, Expression, Name, Node};
 use crate::value::convert::convert;
 use crate::value::{Type, Value};
 
-/// What is done with each generated block.
+/// Callback for each generated block.
 type Each<'a> = dyn FnMut(&mut Decoder<'_, '_>, &Instance<'_>, &Scope<'_>) + 'a;
 
-/// The pieces of a `dynamic` block.
+/// The validated parts of a `dynamic` block.
 struct Generator<'b> {
     kind: &'b Name,
     for_each: &'b Expression,

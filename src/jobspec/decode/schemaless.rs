@@ -1,7 +1,10 @@
-//! ◆ Blocks without a table: a driver's `config`, a scaling `policy`.
+//! Decodes blocks without a schema, such as a driver's `config` or a scaling `policy`.
 //!
-//! Nomad: a nested block becomes a list of maps, and so does an object written in place, but not an object that comes from
-//! anywhere else. A null at the top removes its key. `dynamic` is a name like any other here.
+//! As in Nomad, a nested block and an object literal both become a list of maps, while an object
+//! from any other expression stays a map. A top-level null removes its key, and `dynamic` has no
+//! special meaning.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 

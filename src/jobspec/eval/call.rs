@@ -1,4 +1,5 @@
-//! ◆ Function calls: arguments checked and converted, and the three functions that look at expressions instead of values.
+//! Evaluates function calls: checks and converts arguments, and implements `can`, `convert` and
+//! `try`. Pure: no I/O, clock or randomness.
 
 use super::traversal::did_you_mean;
 use super::{Evaluator, Failed, Names, Scope};
@@ -11,10 +12,10 @@ use crate::value::Value;
 use crate::value::convert::convert;
 
 const CALL_ERROR: &str = "Error in function call";
-/// Functions that get their arguments as expressions.
+/// Functions that receive unevaluated expressions.
 const SPECIAL: [&str; 3] = ["can", "convert", "try"];
 
-/// The arguments of a call as they are written.
+/// Unevaluated arguments of a call.
 pub(super) struct Arguments<'e> {
     pub(super) list: &'e [Expression],
     pub(super) expand: bool,
@@ -117,7 +118,7 @@ impl Evaluator<'_> {
         self.fail(span, "Invalid function argument", detail)
     }
 
-    /// The values of the arguments with their places, the last one expanded if it is followed by dots.
+    /// Evaluates the arguments with their spans, expanding the last one if it is followed by `...`.
     fn given(
         &mut self,
         arguments: &Arguments<'_>,
@@ -146,7 +147,7 @@ impl Evaluator<'_> {
         if failed { Err(Failed) } else { Ok(given) }
     }
 
-    /// The value of an expression, or what would have been complained about.
+    /// Evaluates an expression, returning its diagnostics instead of reporting them.
     fn attempt(
         &mut self,
         expression: &Expression,
@@ -155,7 +156,7 @@ impl Evaluator<'_> {
         let mark = self.complaints.len();
         match self.evaluate(expression, scope) {
             Ok(value) => Ok(Ok(value)),
-            // What nobody can pay for is not forgiven.
+            // Fuel exhaustion cannot be caught.
             Err(Failed) if self.out_of_fuel => Err(Failed),
             Err(Failed) => Ok(Err(self.complaints.split_off(mark))),
         }

@@ -1,4 +1,4 @@
-//! ◆ `for` expressions.
+//! Evaluates `for` expressions. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,7 +12,7 @@ use crate::value::convert::convert;
 use crate::value::{Type, Value};
 
 impl Evaluator<'_> {
-    /// Keys and values of what a `for` walks.
+    /// Evaluates the collection of a `for` into key-value pairs.
     pub(super) fn collection(
         &mut self,
         collection: &Expression,

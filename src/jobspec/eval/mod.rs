@@ -1,9 +1,13 @@
-//! ◆ Computing expressions.
+//! Expression evaluation.
 //!
-//! A name that nobody declared is no error: it comes out as the text `${name}`, which the client fills in at run time. An
-//! error is added to the complaints, and the evaluation goes on beside it where that can find more.
+//! An undeclared name is not an error: it evaluates to the text `${name}`, which the client
+//! interpolates at run time. After an error, evaluation continues with sibling expressions so that
+//! more errors are found.
 //!
-//! Every step costs fuel, so that no file can keep the process busy: nested `for` expressions over ranges multiply.
+//! Every step consumes fuel, which bounds the cost of inputs such as nested `for` expressions over
+//! ranges.
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod call;
 mod for_expr;
@@ -26,22 +30,20 @@ use super::value::convert::convert;
 use super::value::types::unify;
 use super::value::{TooLarge, Type, Value};
 
-/// Steps that one job file may take.
+/// Maximum number of evaluation steps for one job file.
 const FUEL: usize = 3_000_000;
 
-/// An expression has no value; the complaints say why.
+/// Evaluation failed, and a diagnostic has been reported.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Failed;
 
-/// What is needed to compute expressions, and what has been found wrong.
+/// Evaluation state: host, diagnostics and remaining fuel.
 pub(crate) struct Evaluator<'h> {
-    /// Files, random numbers.
+    /// Source of files and randomness.
     pub host: &'h dyn Host,
-    /// Everything found wrong so far.
     pub complaints: Complaints,
     fuel: usize,
     out_of_fuel: bool,
-    /// What names may stand for, besides what the scope declares.
     names: Names,
 }
 
@@ -51,22 +53,21 @@ impl std::fmt::Debug for Evaluator<'_> {
     }
 }
 
-/// What becomes of undeclared names and of calls.
+/// Treatment of undeclared names and function calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Names {
-    /// Undeclared names stay as text, functions may be called: a job.
+    /// Undeclared names stay as text and functions are allowed. Used in jobs.
     Open,
-    /// Neither names nor functions: the value of a variable.
+    /// Names and function calls are errors. Used in variable values.
     Closed,
 }
 
 impl<'h> Evaluator<'h> {
-    /// With a full tank.
     pub(crate) fn new(host: &'h dyn Host, complaints: Complaints) -> Self {
         Self { host, complaints, fuel: FUEL, out_of_fuel: false, names: Names::Open }
     }
 
-    /// The value of an expression with other rules for names.
+    /// Evaluates an expression under a different name policy.
     pub(crate) fn evaluate_with(
         &mut self,
         names: Names,
@@ -79,7 +80,6 @@ impl<'h> Evaluator<'h> {
         value
     }
 
-    /// The value of an expression.
     pub(crate) fn evaluate(
         &mut self,
         expression: &Expression,
@@ -122,7 +122,7 @@ impl<'h> Evaluator<'h> {
         }
     }
 
-    /// Complains; the expression has no value.
+    /// Reports a diagnostic and returns the error marker.
     pub(crate) fn fail<T>(
         &mut self,
         span: Span,
@@ -133,7 +133,7 @@ impl<'h> Evaluator<'h> {
         Err(Failed)
     }
 
-    /// Pays for work; fails when the tank is empty.
+    /// Consumes fuel, and fails once it is exhausted.
     pub(crate) fn spend(&mut self, steps: usize, span: Span) -> Result<(), Failed> {
         if let Some(rest) = self.fuel.checked_sub(steps) {
             self.fuel = rest;
@@ -142,7 +142,8 @@ impl<'h> Evaluator<'h> {
             self.fuel = 0;
             if !std::mem::replace(&mut self.out_of_fuel, true) {
                 let detail = format!(
-                    "Computing this file takes more than {FUEL} steps. Make its loops smaller."
+                    "Evaluating this file takes more than {FUEL} steps. Reduce the size of \
+                     its loops."
                 );
                 self.complaints.add(span, "Evaluation takes too long", detail);
             }
@@ -150,7 +151,7 @@ impl<'h> Evaluator<'h> {
         }
     }
 
-    /// Turns a refusal to build a huge value into a complaint.
+    /// Turns a size limit error into a diagnostic.
     pub(crate) fn sized(
         &mut self,
         value: Result<Value, TooLarge>,
@@ -199,7 +200,7 @@ impl<'h> Evaluator<'h> {
             ObjectKey::Expression(expression) => {
                 let name = self.evaluate(expression, scope)?;
                 if name.is_null() {
-                    // Nomad: points at the value, not at the key.
+                    // As in Nomad, the error points at the value and not at the key.
                     return self.fail(value, "Null value as key", "Can't use a null value as a key.");
                 }
                 match convert(&name, &Type::String) {
@@ -223,13 +224,13 @@ impl<'h> Evaluator<'h> {
         scope: &Scope<'_>,
     ) -> Result<Value, Failed> {
         let chosen = self.condition(condition, scope);
-        // Both sides are computed, because the type of the result depends on both.
+        // Evaluate both branches, because the result type depends on both.
         let mark = self.complaints.len();
         let (yes_value, no_value) = (self.evaluate(yes, scope), self.evaluate(no, scope));
         let chosen = chosen?;
         let (mine, other) = if chosen { (yes_value, no_value) } else { (no_value, yes_value) };
         let Ok(other) = other else {
-            // An error on the side not taken does not count.
+            // Discard errors from the branch not taken.
             if mine.is_ok() && !self.out_of_fuel {
                 self.complaints.split_off(mark);
             }

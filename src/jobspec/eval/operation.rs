@@ -1,4 +1,4 @@
-//! ◆ Operators.
+//! Evaluates unary and binary operators. Pure: no I/O, clock or randomness.
 
 use super::{Evaluator, Failed, Scope};
 use crate::source::Span;
@@ -85,7 +85,8 @@ impl Evaluator<'_> {
                     Ok(value)
                 } else {
                     let detail =
-                        "Error during operation: can't do this with these infinite or zero values.";
+                        "Error during operation: the result is undefined for these infinite \
+                         or zero operands.";
                     self.fail(span, "Operation failed", detail)
                 }
             }

@@ -1,4 +1,4 @@
-//! ◆ Templates: pieces of text and values put together.
+//! Evaluates string templates. Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use crate::syntax::{Expression, Name, Node, Part};
 use crate::value::convert::convert;
 use crate::value::{Type, Value};
 
-/// Longest text that a template may make.
+/// Maximum length of a template's result.
 const MAX_BYTES: usize = 4 << 20;
 
 impl Evaluator<'_> {
@@ -24,7 +24,7 @@ impl Evaluator<'_> {
             return self.fail(
                 span,
                 "Value too large",
-                format!("A template may make {MAX_BYTES} bytes."),
+                format!("A template may produce at most {MAX_BYTES} bytes."),
             );
         }
         done?;
@@ -118,8 +118,8 @@ impl Evaluator<'_> {
     }
 }
 
-/// Nomad: when nothing but spaces and a brace follow a name left to the client, they come out twice, as in
-/// `{${a} }` → `{${a} } }`.
+/// Reproduces a Nomad quirk: whitespace and a closing brace that directly follow an undeclared name
+/// are emitted twice, so `{${a} }` becomes `{${a} } }`.
 fn doubled_brace(next: Option<&Part>) -> &str {
     let Some(Part::Text(text, _)) = next else { return "" };
     let brace = text.find('}').unwrap_or(0);

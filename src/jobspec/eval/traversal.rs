@@ -1,4 +1,5 @@
-//! ◆ Names, attributes, indexes and splats.
+//! Evaluates variable references, attribute access, indexing and splats.
+//! Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
@@ -22,7 +23,7 @@ impl Evaluator<'_> {
         }
         match scope.get(&root.text) {
             Some(value) => self.walk(value.clone(), steps),
-            // Nomad: a name that nobody declared is the client's business.
+            // As in Nomad, an undeclared name is left for the client to interpolate.
             None => Ok(Value::string(format!("${{{text}}}"))),
         }
     }
@@ -99,7 +100,8 @@ impl Evaluator<'_> {
     ) -> Result<Value, Failed> {
         let source = self.evaluate(source, scope)?;
         let items = match (&source, source.items()) {
-            // Nomad: a splat of null is empty, of anything but a sequence it is a sequence of one.
+            // As in Nomad, a splat of null is empty, and any other non-sequence is wrapped in a
+            // one-element tuple.
             (Value::Null(_), _) => Vec::new(),
             (_, Some(items)) => items.to_vec(),
             (_, None) => vec![source.clone()],
@@ -118,7 +120,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// The element at a key, or what is wrong with the key.
+/// Returns the element at `key`, or the detail text of the error.
 fn lookup(value: &Value, key: &Value) -> Result<Value, String> {
     const UNKNOWN: &str = "The given key does not identify an element in this collection value";
     if value.is_null() {
@@ -170,12 +172,12 @@ fn lookup(value: &Value, key: &Value) -> Result<Value, String> {
     }
 }
 
-/// ` Did you mean "…"?` if a known name is close, else nothing.
+/// Returns ` Did you mean "…"?` if a known name is similar, or else an empty string.
 pub(crate) fn did_you_mean<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     closest(name, known).map_or_else(String::new, |close| format!(" Did you mean \"{close}\"?"))
 }
 
-/// The known name that a slip of the fingers could have meant.
+/// Returns the most similar known name within an edit distance of 2.
 fn closest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     known
         .into_iter()
@@ -186,7 +188,7 @@ fn closest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&
         .map(|(_, candidate)| candidate)
 }
 
-/// How many letters must be added, dropped or changed.
+/// Returns the Levenshtein distance.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

@@ -1,4 +1,4 @@
-//! ◆ Functions of lists, maps and objects.
+//! Collection functions. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use crate::value::convert::convert;
 use crate::value::types::unify;
 use crate::value::{Number, Type, Value, order};
 
-/// Most numbers that `range` makes.
+/// Maximum number of values that `range` generates.
 const MAX_RANGE: usize = 1024;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("length", &[any("collection")], |call| match (call.value(0), call.value(0).items()) {
         (_, Some(items)) => Ok(Value::count(items.len())),
         (map @ Value::Map(..), _) => Ok(Value::count(map.entries().map_or(0, BTreeMap::len))),
-        // Nomad: an object has no length, though a map has.
+        // As in Nomad, a map has a length but an object does not.
         _ => Err(Problem::whole("collection must be a list, a map or a tuple")),
     }),
     fixed("lookup", &[any("inputMap"), text("key"), nullable("default")], lookup),
@@ -46,7 +46,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("zipmap", &[texts("keys"), any("values")], zip_map),
 ];
 
-/// A sequence of the same sort as the one it came from.
+/// Builds a list if `original` is a list or set, and a tuple otherwise.
 fn like(original: &Value, items: Vec<Value>) -> Outcome {
     Ok(match original {
         Value::List(of, _) | Value::Set(of, _) => Value::list(of.as_ref().clone(), items)?,
@@ -58,7 +58,7 @@ fn chunk_list(call: &Call<'_>) -> Outcome {
     let size = usize::try_from(call.whole(1)?)
         .map_err(|_| Problem::whole("the size argument must be positive"))?;
     let items = call.items(0);
-    // Nomad: a size of zero means one chunk.
+    // As in Nomad, a size of zero yields a single chunk.
     let size = if size == 0 { items.len().max(1) } else { size };
     let kind = call.value(0).kind();
     let chunks: Result<Vec<Value>, Problem> =
@@ -166,7 +166,7 @@ fn flatten(call: &Call<'_>) -> Outcome {
     Ok(Value::tuple(out)?)
 }
 
-/// Nomad: this is the index operator as a function, not a search.
+/// As in Nomad, this is the index operator as a function, not a search.
 fn index(call: &Call<'_>) -> Outcome {
     let (collection, key) = (call.value(0), call.value(1));
     match collection {

@@ -1,4 +1,5 @@
-//! ◆ Hashes, identifiers and secrets. Randomness comes from the host.
+//! Hash, UUID and decryption functions. Randomness comes from the `Host`.
+//! Pure: no I/O, clock or randomness.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -35,7 +36,7 @@ fn digit(value: u8) -> char {
     char::from_digit(value.into(), 16).unwrap_or('0')
 }
 
-/// Cost above which a hash takes longer than anybody waits for a job file.
+/// Maximum bcrypt cost, which bounds the parse time.
 const MAX_COST: i64 = 16;
 
 fn bcrypt(call: &Call<'_>) -> Outcome {
@@ -44,7 +45,7 @@ fn bcrypt(call: &Call<'_>) -> Outcome {
         2 => call.whole(1)?,
         _ => return Err(Problem::whole("bcrypt() takes no more than two arguments")),
     };
-    // Go: costs below the least one mean the usual one.
+    // As in Go, a cost below the minimum selects the default.
     let cost = if cost < 4 { 10 } else { cost };
     let allowed = u32::try_from(cost).ok().filter(|_| cost <= MAX_COST).ok_or_else(|| {
         Problem::Whole(format!("cost {cost} is outside the allowed range of 4 to {MAX_COST}"))
@@ -90,7 +91,8 @@ struct RsaKey {
 }
 
 impl RsaKey {
-    /// Undoes PKCS #1 v1.5: 0, 2, at least eight random bytes, 0, the text.
+    /// Decrypts and removes PKCS #1 v1.5 padding: 0, 2, at least eight random bytes, 0, the
+    /// message.
     fn decrypt(&self, secret: &[u8]) -> Option<Vec<u8>> {
         let length = usize::try_from(self.modulus.bits().div_ceil(8)).ok()?;
         let secret = BigUint::from_bytes_be(secret);
@@ -98,7 +100,7 @@ impl RsaKey {
             return None;
         }
         let bytes = secret.modpow(&self.exponent, &self.modulus).to_bytes_be();
-        // The leading zero is lost in the number.
+        // The integer representation drops the leading zero.
         if bytes.len() + 1 != length || bytes.first() != Some(&2) {
             return None;
         }
@@ -107,7 +109,7 @@ impl RsaKey {
     }
 }
 
-/// The key of a PEM text, in PKCS #1 or PKCS #8.
+/// Parses a PEM private key in PKCS #1 or PKCS #8 format.
 fn rsa_key(pem: &str) -> Option<RsaKey> {
     let (_, rest) = pem.split_once("-----BEGIN ")?;
     let (kind, rest) = rest.split_once("-----")?;
@@ -119,7 +121,7 @@ fn rsa_key(pem: &str) -> Option<RsaKey> {
         _ if tag != SEQUENCE => return None,
         "RSA PRIVATE KEY" => content,
         "PRIVATE KEY" => {
-            // version, algorithm, then the PKCS #1 key in an octet string
+            // Skip the version and algorithm; the octet string holds the PKCS #1 key.
             let (_, _, rest) = element(content)?;
             let (_, _, rest) = element(rest)?;
             let (_, octets, _) = element(rest)?;
@@ -141,7 +143,7 @@ fn rsa_key(pem: &str) -> Option<RsaKey> {
 
 const SEQUENCE: u8 = 0x30;
 
-/// A DER element: tag, content, what follows.
+/// A DER element: tag, content and remaining input.
 type Element<'d> = (u8, &'d [u8], &'d [u8]);
 
 fn element(der: &[u8]) -> Option<Element<'_>> {

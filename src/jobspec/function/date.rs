@@ -1,4 +1,4 @@
-//! ◆ Functions of points in time, written as RFC 3339 writes them. None of them asks a clock.
+//! Functions on RFC 3339 timestamps. Pure: no I/O, clock or randomness.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
@@ -11,12 +11,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("timeadd", &[text("timestamp"), text("duration")], time_add),
 ];
 
-/// A point in time as somebody somewhere reads it.
+/// Local date and time with its UTC offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Moment {
-    /// What the clock there shows.
     clock: DateTime,
-    /// Minutes east of Greenwich.
+    /// Minutes east of UTC.
     offset: i64,
 }
 
@@ -69,7 +68,7 @@ impl Moment {
         let Some(offset) = offset(rest) else {
             return refuse("missing or invalid UTC offset at the end");
         };
-        // Of two digits each, but for the year.
+        // All fields except the year have two digits.
         let [month, day, hour, minute, second] =
             [month, day, hour, minute, second].map(|part| i8::try_from(part).unwrap_or(i8::MAX));
         match DateTime::new(year, month, day, hour, minute, second, nanos) {
@@ -78,7 +77,7 @@ impl Moment {
         }
     }
 
-    /// `+02:00`, with `colon` between hours and minutes.
+    /// Formats the offset, as in `+02:00`, with `colon` between hours and minutes.
     fn zone(&self, colon: &str) -> String {
         let (hours, minutes) = (self.offset.abs() / 60, self.offset.abs() % 60);
         let sign = if self.offset < 0 { '-' } else { '+' };
@@ -86,7 +85,7 @@ impl Moment {
     }
 }
 
-/// The minutes of `Z` or `+02:00`.
+/// Parses `Z` or `+02:00` into minutes.
 fn offset(text: &str) -> Option<i64> {
     if text == "Z" {
         return Some(0);
@@ -142,7 +141,8 @@ fn format_date(call: &Call<'_>) -> Outcome {
     made(out)
 }
 
-/// A literal between single quotes, a doubled quote standing for one.
+/// Parses a single-quoted literal, in which a doubled quote is an escape. Also returns the
+/// remaining input.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut out = String::new();
     let mut rest = text.strip_prefix('\'')?;
@@ -160,7 +160,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// What a verb of the pattern stands for; else what is wrong with it.
+/// Formats one verb of the pattern. The error is a suffix for the message.
 fn field(moment: &Moment, verb: &str) -> Result<String, &'static str> {
     let pattern = match verb {
         "YY" => "%y",

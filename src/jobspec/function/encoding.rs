@@ -1,4 +1,5 @@
-//! ◆ Functions that turn values into texts of other formats and back.
+//! Encoding and decoding functions: Base64, CSV, JSON, URL and YAML.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -31,7 +32,7 @@ fn base64_decode(call: &Call<'_>) -> Outcome {
     made(decoded)
 }
 
-/// As a query string wants it: spaces become `+`.
+/// Percent-encodes for a query string, with `+` for a space.
 fn url_encode(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {

@@ -1,6 +1,8 @@
-//! ◆ Functions of files and paths. The host reads files, or forbids it: a server that parses other people's text must.
+//! File and path functions. All access goes through the `Host`, which denies it on servers.
 //!
-//! Nomad: paths are relative to the working directory, not to the job file.
+//! As in Nomad, paths are relative to the working directory and not to the job file.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -62,7 +64,7 @@ fn expand(call: &Call<'_>, path: &str) -> Result<String, Problem> {
     if !rest.is_empty() && !rest.starts_with('/') {
         return Err(Problem::whole("cannot expand user-specific home dir"));
     }
-    let home = call.host.home().ok_or_else(|| Problem::whole("no home directory is known"))?;
+    let home = call.host.home().ok_or_else(|| Problem::whole("the home directory is unknown"))?;
     Ok(if rest.is_empty() { home } else { clean(&format!("{home}/{rest}")) })
 }
 
@@ -72,7 +74,7 @@ fn read(call: &Call<'_>) -> Result<Vec<u8>, Problem> {
     let bytes = call.host.read(&path).map_err(|error| {
         Problem::Whole(match error {
             ReadError::Missing => format!("no file exists at {path}"),
-            ReadError::TooLarge => format!("{path} is too large to be part of a job"),
+            ReadError::TooLarge => format!("{path} exceeds the 4 MiB limit for included files"),
             ReadError::Other(why) => format!("failed to read {path}: {why}"),
         })
     })?;
@@ -117,7 +119,7 @@ fn file_set(call: &Call<'_>) -> Outcome {
     Ok(Value::set(Type::String, found)?)
 }
 
-/// `{a,b}` spelled out. At most a few hundred patterns.
+/// Expands `{a,b}` alternatives into at most 256 patterns.
 fn alternatives(pattern: &str, depth: usize) -> Result<Vec<String>, &'static str> {
     const ERROR: &str = "syntax error in pattern";
     let Some(open) = pattern.find('{') else { return Ok(vec![pattern.to_owned()]) };
@@ -177,7 +179,7 @@ fn check_pattern(pattern: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// `**` stands for any number of folders.
+/// Matches path components. `**` matches any number of directories.
 fn path_matches(pattern: &[&str], path: &[&str]) -> bool {
     match (pattern, path) {
         ([], []) => true,
@@ -197,7 +199,8 @@ fn path_matches(pattern: &[&str], path: &[&str]) -> bool {
     }
 }
 
-/// `*`, `?`, `[a-z]`, `[^a]` and backslash escapes within one name, in time proportional to both lengths.
+/// Matches one component against `*`, `?`, `[a-z]`, `[^a]` and backslash escapes, in O(pattern ×
+/// name) time.
 fn name_matches(pattern: &[char], name: &[char]) -> bool {
     let (mut p, mut n) = (0, 0);
     let mut retry: Option<(usize, usize)> = None;
@@ -220,7 +223,7 @@ fn name_matches(pattern: &[char], name: &[char]) -> bool {
     pattern[p.min(pattern.len())..].iter().all(|c| *c == '*')
 }
 
-/// Where the pattern goes on if its element at `p` matches the character.
+/// Returns the index after the pattern element at `p` if that element matches `c`.
 fn one_matches(pattern: &[char], p: usize, c: char) -> Option<usize> {
     match pattern.get(p)? {
         '?' => Some(p + 1),
@@ -249,7 +252,7 @@ fn one_matches(pattern: &[char], p: usize, c: char) -> Option<usize> {
     }
 }
 
-/// The shortest path that means the same.
+/// Normalizes a path lexically, like Go's `path.Clean`.
 pub(super) fn clean(path: &str) -> String {
     let rooted = path.starts_with('/');
     let mut parts: Vec<&str> = Vec::new();

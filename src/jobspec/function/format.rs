@@ -1,4 +1,5 @@
-//! ◆ `format` and `formatlist`: Go's printf verbs over HCL values.
+//! `format` and `formatlist`: Go's printf verbs applied to HCL values.
+//! Pure: no I/O, clock or randomness.
 
 use unicode_segmentation::UnicodeSegmentation as _;
 
@@ -14,7 +15,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open("formatlist", &[text("format")], nullable("args"), format_list),
 ];
 
-/// Widest field and most digits that may be asked for.
+/// Maximum width and precision of a verb.
 const MAX_WIDTH: usize = 4096;
 
 fn format_list(call: &Call<'_>) -> Outcome {
@@ -302,7 +303,8 @@ fn float(verb: &Verb, number: &Number) -> String {
     }
 }
 
-/// The exact digits rounded to a number of them that may depend on where the point is.
+/// Rounds the exact decimal digits. `count` maps the position of the decimal point to the number of
+/// digits to keep.
 fn rounded(number: &Number, count: impl Fn(i64) -> Option<usize>) -> (String, i64) {
     let (digits, point) = number.exact();
     match count(point) {

@@ -1,4 +1,5 @@
-//! ◆ Values to JSON text and back. Numbers keep all their digits both ways.
+//! JSON encoding and decoding of values. Numbers keep all their digits in both directions.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use super::{Problem, check_length};
 use crate::json::{self, Json, JsonNode};
 use crate::value::Value;
 
-/// JSON text as Go writes it: `<`, `>` and `&` escaped, keys in order.
+/// Encodes as Go does, with sorted keys and with `<`, `>` and `&` escaped.
 pub(crate) fn encode(value: &Value) -> Result<String, Problem> {
     let mut out = String::new();
     write(value, &mut out)?;
@@ -68,7 +69,6 @@ fn write_string(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// The value of a JSON text.
 pub(crate) fn decode(text: &str) -> Result<Value, Problem> {
     let json = json::parse(text).map_err(|error| Problem::Whole(error.summary()))?;
     value(&json)

@@ -1,7 +1,10 @@
-//! ◆ The functions of a job file, one file per subject.
+//! Built-in functions of job files, one submodule per topic.
 //!
-//! A function says what arguments it takes in a table; they arrive converted. Files, randomness and paths come from the
-//! [`Host`]. No function makes more than a few megabytes or takes longer than its arguments are large.
+//! Each function declares its parameters in a table and receives converted arguments. Files,
+//! randomness and paths come from the `Host`. Results are limited to a few megabytes, and running
+//! time is proportional to the size of the arguments.
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod collection;
 mod crypto;
@@ -22,15 +25,15 @@ use super::host::Host;
 use super::value::convert::convert;
 use super::value::{Number, TooLarge, Type, Value};
 
-/// Longest text that a function may make.
+/// Maximum length of a string result, in bytes.
 const MAX_TEXT: usize = 4 << 20;
 
-/// Why a call has no result.
+/// Failure of a function call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Problem {
-    /// The argument with this index is wrong.
+    /// The argument at this index is invalid.
     Argument(usize, String),
-    /// The call as a whole failed.
+    /// The failure is not tied to one argument.
     Whole(String),
 }
 
@@ -48,11 +51,11 @@ impl From<TooLarge> for Problem {
 
 type Outcome = Result<Value, Problem>;
 
-/// A call on its way: arguments as the table demands them.
+/// Context of one call.
 pub(crate) struct Call<'a> {
-    /// The arguments.
+    /// Arguments, already converted to the parameter types.
     pub arguments: &'a [Value],
-    /// Files, randomness, paths.
+    /// Source of files, randomness and paths.
     pub host: &'a dyn Host,
 }
 
@@ -75,7 +78,7 @@ impl Call<'_> {
         self.value(index).as_number().cloned().unwrap_or_else(Number::zero)
     }
 
-    /// A whole number that fits.
+    /// Returns the argument as an `i64`, or an error if it is fractional or out of range.
     fn whole(&self, index: usize) -> Result<i64, Problem> {
         self.number(index).to_i64().ok_or_else(|| {
             Problem::Whole(format!(
@@ -91,27 +94,26 @@ impl Call<'_> {
     }
 }
 
-/// What a parameter accepts.
+/// Type that a parameter accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Accepts {
-    /// Any value; null only where the parameter says so.
+    /// Any value. Null is accepted only by a nullable parameter.
     Any,
-    /// Text, or what can become text.
+    /// A string, or a value convertible to one.
     Text,
-    /// A number, or text that is one.
+    /// A number, or a numeric string.
     Number,
     /// A sequence of values with a common type.
     List,
-    /// A sequence of texts.
+    /// A sequence of strings.
     Texts,
     /// A set of values with a common type.
     Set,
 }
 
-/// A parameter of a function.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Parameter {
-    /// Its name in errors.
+    /// Name used in errors.
     pub name: &'static str,
     accepts: Accepts,
     null: bool,
@@ -149,18 +151,16 @@ const fn set_of(name: &'static str) -> Parameter {
     parameter(name, Accepts::Set)
 }
 
-/// A function: its name, what it takes, what it does.
+/// Signature and implementation of a function.
 #[derive(Debug)]
 pub(crate) struct Function {
-    /// What it is called by.
     pub name: &'static str,
-    /// Arguments that every call needs.
+    /// Required parameters.
     pub parameters: &'static [Parameter],
-    /// What any number of further arguments must be.
+    /// Variadic parameter, if any.
     pub rest: Option<Parameter>,
-    /// Computes the result.
     pub run: fn(&Call<'_>) -> Outcome,
-    /// What a call costs besides the size of its arguments and its result.
+    /// Fuel cost in addition to the size of the arguments and the result.
     pub cost: fn(&Call<'_>) -> usize,
 }
 
@@ -182,18 +182,18 @@ const fn open(
 }
 
 impl Function {
-    /// The same function at a price.
+    /// Sets the fuel cost.
     const fn costs(mut self, cost: fn(&Call<'_>) -> usize) -> Self {
         self.cost = cost;
         self
     }
 
-    /// The parameter that an argument belongs to.
+    /// Returns the parameter for the argument at `index`.
     pub(crate) fn parameter(&self, index: usize) -> Option<&Parameter> {
         self.parameters.get(index).or(self.rest.as_ref())
     }
 
-    /// An argument as the parameter demands it, or why it cannot be that.
+    /// Converts an argument to its parameter's type.
     pub(crate) fn prepare(&self, index: usize, value: &Value) -> Result<Value, String> {
         let Some(parameter) = self.parameter(index) else { return Ok(value.clone()) };
         if value.is_null() {
@@ -215,7 +215,7 @@ impl Function {
     }
 }
 
-/// The tables of all subjects.
+/// Function tables of all submodules.
 const SUBJECTS: &[&[Function]] = &[
     number::FUNCTIONS,
     string::FUNCTIONS,
@@ -229,17 +229,16 @@ const SUBJECTS: &[&[Function]] = &[
     file::FUNCTIONS,
 ];
 
-/// The function with this name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     SUBJECTS.iter().flat_map(|subject| subject.iter()).find(|function| function.name == name)
 }
 
-/// All names.
+/// Returns the names of all functions.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     SUBJECTS.iter().flat_map(|subject| subject.iter()).map(|function| function.name)
 }
 
-/// A text as a result, if it is not too long.
+/// Wraps a string result after checking its length.
 fn made(text: String) -> Outcome {
     check_length(text.len())?;
     Ok(Value::string(text))

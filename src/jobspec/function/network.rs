@@ -1,4 +1,4 @@
-//! ◆ Functions of address prefixes, IPv4 and IPv6.
+//! CIDR functions for IPv4 and IPv6. Pure: no I/O, clock or randomness.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -12,7 +12,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open("cidrsubnets", &[text("prefix")], number("newbits"), subnets),
 ];
 
-/// A prefix: its first address as a number, its length, and how many bits an address has.
+/// A network prefix: base address, prefix length, and address width in bits.
 #[derive(Debug, Clone, Copy)]
 struct Prefix {
     base: u128,
@@ -40,7 +40,6 @@ impl Prefix {
         Ok(Self { base: value & mask(length, bits), length, bits })
     }
 
-    /// How many bits are left for hosts.
     fn room(self) -> u32 {
         self.bits - self.length
     }
@@ -58,7 +57,7 @@ impl Prefix {
     }
 }
 
-/// The upper `length` bits of `bits`.
+/// Returns a mask of the upper `length` bits of a `bits`-wide address.
 fn mask(length: u32, bits: u32) -> u128 {
     let host = bits - length;
     let all = u128::MAX >> (128 - bits);
@@ -73,7 +72,7 @@ fn host(call: &Call<'_>) -> Outcome {
         .ok_or_else(|| Problem::whole("the host number must be a whole number"))?;
     let size = 1u128.checked_shl(prefix.room());
     let host = if wanted < 0 {
-        // Counted from the end.
+        // A negative host number counts from the end.
         let back = wanted.unsigned_abs();
         match size {
             Some(size) if back <= size => Some(size - back),
@@ -124,7 +123,7 @@ fn subnet(call: &Call<'_>) -> Outcome {
 fn subnets(call: &Call<'_>) -> Outcome {
     let prefix = Prefix::parse(call.text(0))?;
     let mut out = Vec::new();
-    // The next free address, relative to the prefix; none when the space is used up.
+    // Offset of the next free address; `None` once the address space is exhausted.
     let mut next: Option<u128> = Some(0);
     for index in 1..call.arguments.len() {
         let refuse = |why: String| Err(Problem::Argument(index, why));

@@ -1,4 +1,4 @@
-//! ◆ Functions of numbers.
+//! Numeric functions. Pure: no I/O, clock or randomness.
 
 use super::{Call, Function, Outcome, Problem, any, fixed, number, open};
 use crate::value::{Number, Value};

@@ -1,11 +1,11 @@
-//! ◆ Functions of sets.
+//! Set functions. Pure: no I/O, clock or randomness.
 
 use super::{Call, Function, Outcome, Problem, any, open, set_of};
 use crate::value::convert::convert;
 use crate::value::types::unify;
 use crate::value::{Type, Value, order};
 
-/// Most combinations that `setproduct` makes.
+/// Maximum number of combinations that `setproduct` generates.
 const MAX_PRODUCT: usize = 20_000;
 
 pub(super) const FUNCTIONS: &[Function] = &[

@@ -1,4 +1,5 @@
-//! ◆ Functions of text. Lengths and positions count what people see as one character.
+//! String functions. Lengths and offsets count grapheme clusters.
+//! Pure: no I/O, clock or randomness.
 
 use regex::RegexBuilder;
 use unicode_segmentation::UnicodeSegmentation as _;
@@ -24,7 +25,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed("reverse", &[text("str")], reverse),
     fixed("split", &[text("separator"), text("str")], split),
     fixed("strlen", &[text("str")], |call| Ok(Value::count(call.text(0).graphemes(true).count()))),
-    // Nomad: another name for the same function.
+    // As in Nomad, an alias of `reverse`.
     fixed("strrev", &[text("str")], reverse),
     fixed("substr", &[text("str"), number("offset"), number("length")], substr),
     fixed("title", &[text("str")], title),
@@ -46,7 +47,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Go maps one letter to one letter; what would become several stays.
+/// Go maps case one character at a time, so a character that would expand to several is left
+/// unchanged.
 fn single(mut mapped: impl Iterator<Item = char>, original: char) -> char {
     match (mapped.next(), mapped.next()) {
         (Some(c), None) => c,
@@ -137,11 +139,11 @@ fn substr(call: &Call<'_>) -> Outcome {
     made(letters.get(range).unwrap_or_default().concat())
 }
 
-/// A letter is made big behind anything that is no letter, digit or underscore.
+/// Capitalizes each letter that follows a character other than a letter, digit or underscore.
 fn title(call: &Call<'_>) -> Outcome {
     let mut behind = ' ';
     let titled = each_letter_after(call.text(0), &mut behind);
-    debug_assert!(titled.len() <= MAX_TEXT * 2, "titles keep the number of letters");
+    debug_assert!(titled.len() <= MAX_TEXT * 2, "title case must preserve the number of characters");
     made(titled)
 }
 

@@ -1,4 +1,5 @@
-//! ◆ Values to YAML and back, as YAML 1.1 reads bare words: `yes` is true, `017` is fifteen.
+//! YAML encoding and decoding of values. Plain scalars follow YAML 1.1: `yes` is true and `017`
+//! is 15. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,12 +9,12 @@ use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 use super::{Problem, check_length, json};
 use crate::value::{Number, Value};
 
-/// Deepest nesting.
+/// Maximum nesting depth.
 const MAX_DEPTH: usize = 60;
-/// Most values that a text may stand for, repeated ones counted each time.
+/// Maximum number of values in a document, counting each alias expansion.
 const MAX_NODES: usize = 100_000;
 
-/// The value of a text with exactly one document.
+/// Decodes a text that holds exactly one document.
 pub(super) fn decode(text: &str) -> Result<Value, Problem> {
     let mut reader =
         Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
@@ -127,7 +128,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What a bare word means.
+/// Resolves the type of a plain scalar.
 fn resolve(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::NULL,
@@ -192,7 +193,7 @@ fn is_date(text: &str) -> bool {
         })
 }
 
-/// YAML text as Go's encoder writes it: strings in quotes, lists not indented.
+/// Encodes as Go does, with quoted strings and unindented sequences.
 pub(super) fn encode(value: &Value) -> Result<String, Problem> {
     let mut out = String::new();
     block(value, 0, &mut out)?;
@@ -200,7 +201,8 @@ pub(super) fn encode(value: &Value) -> Result<String, Problem> {
         out.push('\n');
     }
     if matches!(value, Value::Null(_) | Value::Bool(_) | Value::Number(_)) {
-        // A bare word alone must be told from a directive that might follow.
+        // A lone plain scalar needs a document end marker to separate it from a following
+        // directive.
         out.push_str("...\n");
     }
     Ok(out)
@@ -262,7 +264,7 @@ fn start_line(indent: usize, out: &mut String) {
     out.push_str(&" ".repeat(indent));
 }
 
-/// Several lines as a literal block where that is safe, else in quotes.
+/// Writes a multi-line string as a literal block where that is safe, and any other string quoted.
 fn string(text: &str, indent: usize, out: &mut String) -> Result<(), Problem> {
     let literal = text.contains('\n')
         && !text.starts_with([' ', '\n', '\t'])

@@ -1,4 +1,5 @@
-//! ◆ JSON read as HCL: objects become bodies, blocks and attributes by what the tables say about their names.
+//! HCL's JSON syntax: converts JSON objects to bodies, using the schema to distinguish blocks from
+//! attributes. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,44 +11,43 @@ use crate::source::{FileId, Span};
 use crate::syntax::{self, Attribute, Block, Body, Expression, Input, Name, Node, ObjectKey};
 use crate::value::Value;
 
-/// How strings are to be understood.
+/// Interpretation of JSON strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strings {
-    /// As templates: the content of a job.
+    /// Strings are templates, as in a job.
     Templates,
-    /// As they stand: values of variables.
+    /// Strings are literal, as in variable values.
     Plain,
 }
 
-/// What a name means in a body.
+/// Role of an object member in a body.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Meaning {
-    /// A value.
     Attribute(Strings),
-    /// A value that is written as an expression inside the string: a type, a name.
+    /// An attribute whose string holds an expression, such as a type or an iterator name.
     Code,
-    /// Blocks with this many labels and this content.
+    /// Blocks with the given number of labels and content.
     Blocks(usize, Content),
 }
 
-/// What a block contains.
+/// Expected content of a body.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Content {
-    /// What a table says, and `dynamic` blocks.
+    /// The fields of a schema, and `dynamic` blocks.
     Table(&'static Table),
     /// Attributes only.
     Attributes(Strings),
-    /// A whole job file: `job`, `variable`, `variables`, `locals`.
+    /// A whole job file: `job`, `variable`, `variables` and `locals`.
     File,
-    /// The declaration of a variable.
+    /// A variable declaration.
     Variable,
-    /// A `dynamic` block, whose label names a block of the table.
+    /// A `dynamic` block whose label has not been read yet. The label names a block of this schema.
     Dynamic(&'static Table),
-    /// The inside of a `dynamic` block that generates blocks of this table, or of attributes alone.
+    /// The body of a `dynamic` block. `None` means that the generated blocks hold only attributes.
     Generator(Option<&'static Table>),
 }
 
-/// Blocks of one name on their way: the labels found so far, of how many.
+/// State while reading the nested objects that hold a block's labels.
 struct Labelled {
     kind: Name,
     labels: usize,
@@ -55,17 +55,15 @@ struct Labelled {
     content: Content,
 }
 
-/// Reads JSON into bodies. Complaints are about strings that are no templates.
+/// Converts JSON to bodies and expressions.
 #[derive(Debug)]
 pub(crate) struct Reader<'c> {
-    /// The file that the places lie in.
+    /// File to which the spans refer.
     pub file: FileId,
-    /// Where complaints go.
     pub complaints: &'c mut Complaints,
 }
 
 impl Reader<'_> {
-    /// The span of a JSON value.
     pub(crate) fn span(&self, json: &Json) -> Span {
         self.place(json.start, json.end)
     }
@@ -75,7 +73,7 @@ impl Reader<'_> {
         Span { file: self.file, start: at(start), end: at(end) }
     }
 
-    /// The body that an object, or a list of objects, stands for.
+    /// Converts an object, or a list of objects, to a body.
     pub(crate) fn body(&mut self, json: &Json, content: Content) -> Body {
         let mut body = Body { from_json: true, ..Body::empty(self.span(json).at_start()) };
         self.fill(json, content, &mut body);
@@ -83,7 +81,7 @@ impl Reader<'_> {
         body
     }
 
-    /// Complains about names that are given twice, and keeps the first.
+    /// Reports duplicate attributes and keeps the first of each.
     fn refuse_repeated(&mut self, body: &mut Body) {
         let mut names = BTreeSet::new();
         let complaints = &mut *self.complaints;
@@ -119,7 +117,7 @@ impl Reader<'_> {
 
     fn member(&mut self, member: &Member, content: Content, body: &mut Body) {
         let name = self.name(member);
-        // A name for people, as many files have one.
+        // By convention, a `//` member is a comment.
         if member.name == "//" {
             return;
         }
@@ -155,7 +153,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Labels first, as names of nested objects; a list at any place means several.
+    /// Reads blocks. Labels are the keys of nested objects, and a list at any level holds several
+    /// blocks.
     fn blocks(&mut self, labelled: &mut Labelled, json: &Json, body: &mut Body) {
         match &json.node {
             JsonNode::Array(items) => {
@@ -187,7 +186,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A JSON value as an expression.
+    /// Converts a JSON value to an expression.
     pub(crate) fn expression(&mut self, json: &Json, strings: Strings) -> Expression {
         let span = self.span(json);
         let node = match &json.node {
@@ -268,7 +267,7 @@ fn meaning(content: Content, name: &str) -> Option<Meaning> {
     }
 }
 
-/// What a `dynamic` block contains follows from its label.
+/// Resolves the content of a `dynamic` block from its label.
 fn specific(content: Content, labels: &[Name]) -> Content {
     match (content, labels.last()) {
         (Content::Dynamic(table), Some(label)) => {

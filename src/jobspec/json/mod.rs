@@ -1,74 +1,65 @@
-//! ◆ JSON text to a tree that knows its places: for job and variable files written in JSON, and for `jsondecode`.
+//! JSON parser that records spans and keeps all digits of numbers. Used for job and variable files
+//! in JSON, and by `jsondecode`. Pure: no I/O, clock or randomness.
 
 pub(crate) mod body;
 
 use super::value::Number;
 
-/// Deepest nesting.
+/// Maximum nesting depth.
 const MAX_DEPTH: usize = 90;
 
-/// A JSON value and where it stands, in bytes of its text.
+/// A JSON value with its byte range.
 #[derive(Debug, Clone)]
 pub(crate) struct Json {
-    /// What it is.
     pub node: JsonNode,
-    /// First byte.
     pub start: usize,
-    /// One past the last byte.
+    /// Exclusive.
     pub end: usize,
 }
 
-/// What a JSON value is.
 #[derive(Debug, Clone)]
 pub(crate) enum JsonNode {
-    /// `null`
     Null,
-    /// `true` or `false`
     Bool(bool),
-    /// A number with all its digits.
     Number(Number),
-    /// A string, escapes read.
+    /// With escapes decoded.
     String(String),
-    /// `[…]`
     Array(Vec<Json>),
-    /// `{…}`, in the order of the text, repetitions included.
+    /// Members in source order, including duplicates.
     Object(Vec<Member>),
 }
 
-/// `"name": value`
+/// A `"name": value` pair of an object.
 #[derive(Debug, Clone)]
 pub(crate) struct Member {
-    /// The name, escapes read.
+    /// With escapes decoded.
     pub name: String,
-    /// First byte of the name's quotes.
+    /// Offset of the name's opening quote.
     pub start: usize,
-    /// One past the last byte of the name's quotes.
+    /// Offset just past the name's closing quote.
     pub end: usize,
-    /// The value.
     pub value: Json,
 }
 
-/// Why a text is no JSON, and where.
+/// A JSON syntax error with its byte range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct JsonError {
-    /// First byte of what is wrong.
     pub start: usize,
-    /// One past its last byte.
+    /// Exclusive.
     pub end: usize,
-    /// What kind of thing is wrong.
+    /// Category of the error.
     pub title: &'static str,
-    /// What exactly.
     pub detail: String,
 }
 
 impl JsonError {
-    /// Both texts in one line.
+    /// Returns the title and the detail on one line.
     pub(crate) fn summary(&self) -> String {
         format!("{}: {}", self.title, self.detail.trim_end_matches('.'))
     }
 }
 
-/// Reads one JSON value with nothing but spaces around it.
+/// Parses one JSON value, optionally surrounded by whitespace.
 pub(crate) fn parse(text: &str) -> Result<Json, JsonError> {
     let mut reader = Reader { text, at: 0, depth: 0 };
     let json = reader.value()?;
@@ -119,7 +110,7 @@ impl Reader<'_> {
             Some(_) => return self.fail("Invalid JSON value", "A JSON value must start here."),
             None => {
                 return self
-                    .fail("Missing JSON value", "The text ends where a JSON value is expected.");
+                    .fail("Missing JSON value", "Expected a JSON value, but found the end of the input.");
             }
         };
         Ok(Json { node, start, end: self.at })
@@ -130,7 +121,7 @@ impl Reader<'_> {
         read: fn(&mut Self) -> Result<JsonNode, JsonError>,
     ) -> Result<JsonNode, JsonError> {
         if self.depth >= MAX_DEPTH {
-            let detail = format!("Nothing may be nested more than {MAX_DEPTH} levels deep.");
+            let detail = format!("The maximum nesting depth is {MAX_DEPTH} levels.");
             return self.fail("Nested too deeply", detail);
         }
         self.depth += 1;
@@ -156,7 +147,7 @@ impl Reader<'_> {
                 }
                 Some(b',') => {
                     return self
-                        .fail("Invalid object", "A property name must stand between two commas.");
+                        .fail("Invalid object", "A property is required between two commas.");
                 }
                 Some(_) => {
                     return self.fail(
@@ -172,7 +163,7 @@ impl Reader<'_> {
             if self.peek() != Some(b':') {
                 return self.fail(
                     "Missing property value colon",
-                    "A colon must stand between an object property's name and its value.",
+                    "A colon is required between an object property's name and its value.",
                 );
             }
             self.at += 1;
@@ -213,11 +204,12 @@ impl Reader<'_> {
     }
 
     fn unclosed<T>(&self, what: &str, bracket: char) -> Result<T, JsonError> {
-        let detail = format!("The text ends before the {what} is closed with {bracket:?}.");
+        let detail = format!("The input ends before the {what} is closed with {bracket:?}.");
         self.fail("Unclosed JSON value", detail)
     }
 
-    /// Whether another element follows; the closing bracket is left to be read.
+    /// Consumes a comma and returns whether another element follows. The closing bracket is not
+    /// consumed.
     fn comma(&mut self, what: &'static str, close: char) -> Result<bool, JsonError> {
         self.spaces();
         match self.peek() {
@@ -252,7 +244,7 @@ impl Reader<'_> {
                     word,
                     "True" | "False" | "Null" | "TRUE" | "FALSE" | "NULL" | "nil" | "None"
                 ) {
-                    error.detail.push_str(" JSON knows true, false and null in lower case.");
+                    error.detail.push_str(" The keywords true, false and null must be lowercase.");
                 }
                 return Err(error);
             }
@@ -286,7 +278,7 @@ impl Reader<'_> {
         loop {
             let rest = &self.text[self.at..];
             let Some(c) = rest.chars().next() else {
-                return self.fail("Unterminated string", "The text ends inside a string.");
+                return self.fail("Unterminated string", "The input ends inside a string.");
             };
             match c {
                 '"' => {
@@ -345,7 +337,7 @@ impl Reader<'_> {
                 .filter(|c| c.len_utf16() == 2)
         });
         self.at += if pair.is_some() { 12 } else { 6 };
-        // Go: half a surrogate pair becomes the replacement character.
+        // As in Go, an unpaired surrogate becomes the replacement character.
         Ok(pair.or_else(|| char::from_u32(u32::from(first))).unwrap_or('\u{fffd}'))
     }
 }

@@ -1,4 +1,5 @@
-//! ◆ `connect`: sidecars. Parsed whole, so that a job that asks for it is refused by name and not for its spelling. (table)
+//! Schema of the `connect` block. It is parsed in full so that a job using it is rejected as
+//! unsupported and not as malformed. Pure: no I/O, clock or randomness.
 
 use super::Kind::{Bool, Free, Many, MaybeDuration, One, Text, TextBlock, Texts, Whole, Wholes};
 use super::gateway::GATEWAY;

@@ -1,4 +1,4 @@
-//! ◆ `constraint`, `affinity`, `spread`. (table)
+//! Schema of the `constraint`, `affinity` and `spread` blocks. Pure: no I/O, clock or randomness.
 
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ pub(super) static CONSTRAINT: Table = Table {
         field("set_contains", "@set_contains", LooseText),
         field("distinct_hosts", "@distinct_hosts", LooseBool),
         field("distinct_property", "@distinct_property", LooseText),
-        // Nomad: these are accepted and forgotten.
+        // As in Nomad, these are accepted and ignored.
         field("set_contains_all", "@forgotten_all", LooseText),
         field("set_contains_any", "@forgotten_any", LooseText),
         field("is_set", "@forgotten_set", LooseText),
@@ -31,7 +31,7 @@ pub(super) static CONSTRAINT: Table = Table {
     finish: Some(|constraint| {
         shorthands(constraint, &["version", "semver", "regexp", "set_contains"]);
         if let Some(Value::Bool(wanted)) = constraint.shift_remove("@distinct_hosts") {
-            // Nomad: `false` is kept as a constraint with that value.
+            // As in Nomad, `false` still yields a constraint, with that value.
             set(constraint, "Operand", "distinct_hosts");
             set(constraint, "RTarget", if wanted { "true" } else { "false" });
         }
@@ -66,7 +66,7 @@ pub(super) static AFFINITY: Table = Table {
     }),
 };
 
-/// The last shorthand that is given wins.
+/// Expands operator shorthands. If several are set, the last one in `order` wins.
 fn shorthands(object: &mut Object, order: &[&str]) {
     for operator in order {
         let value = take(object, &format!("@{operator}"));

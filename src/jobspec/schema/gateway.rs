@@ -1,4 +1,4 @@
-//! ◆ `connect { gateway }`. (table)
+//! Schema of the `gateway` block in `connect`. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
     Bool, Free, Label, Many, MaybeDuration, MaybeWhole, Named, One, Text, TextBlock, Texts, Whole,

@@ -1,4 +1,4 @@
-//! ◆ `group` and its volumes. (table)
+//! Schema of the `group` block and its volumes. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
     Bool, GroupScaling, Label, Many, MaybeBool, MaybeDuration, MaybeWhole, Named, One, Text,
@@ -13,7 +13,6 @@ use super::service::SERVICE;
 use super::task::TASK;
 use super::{INT, Table, field, table};
 
-/// The content of `group`.
 pub(crate) static GROUP: Table = table(&[
     field("", "Name", Label(0)),
     field("count", "Count", MaybeWhole(INT)),
@@ -38,7 +37,7 @@ pub(crate) static GROUP: Table = table(&[
     field("consul", "Consul", One(&CONSUL)),
     field("prevent_reschedule_on_lost", "PreventRescheduleOnLost", MaybeBool),
     field("max_run_duration", "MaxRunDuration", MaybeDuration),
-    // Inherited by tasks, then gone.
+    // Copied to the tasks and removed during normalization.
     field("vault", "@Vault", One(&VAULT)),
     field("secret", "@Secrets", Many(&SECRET)),
 ]);

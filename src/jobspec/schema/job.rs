@@ -1,4 +1,4 @@
-//! ◆ `job`. (table)
+//! Schema of the `job` block. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
     Bool, Bytes, Many, MaybeBool, MaybeText, MaybeWhole, One, Text, TextBlockOrMap, Texts, Whole,
@@ -11,7 +11,7 @@ use super::policy::{
 use super::task::TASK;
 use super::{INT, Table, UINT64, field, hidden, table};
 
-/// The content of `job`; its label becomes the ID and the name.
+/// The block's label is the default ID and name.
 pub(crate) static JOB: Table = table(&[
     hidden("Stop", MaybeBool),
     field("region", "Region", MaybeText),
@@ -51,7 +51,7 @@ pub(crate) static JOB: Table = table(&[
     hidden("ModifyIndex", MaybeWhole(UINT64)),
     hidden("JobModifyIndex", MaybeWhole(UINT64)),
     hidden("VersionTag", One(&VERSION_TAG)),
-    // Inherited by tasks, then gone.
+    // Copied to the tasks and removed during normalization.
     field("vault", "@Vault", One(&VAULT)),
     field("secret", "@Secrets", Many(&SECRET)),
     field("task", "@Tasks", Many(&TASK)),

@@ -1,5 +1,9 @@
-//! ◆ What may stand in a job file, as tables: the name in HCL, the name in the API's JSON, and the kind of value. One file
-//! per family of blocks. The same tables read API JSON, so both ways in give the same shape out.
+//! Job file schema: the HCL name, API JSON name and type of every field, one submodule per family
+//! of blocks.
+//!
+//! The same schema decodes API JSON, so both input formats produce the same shape.
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod connect;
 mod constraint;
@@ -15,89 +19,87 @@ pub(crate) use group::GROUP;
 pub(crate) use job::JOB;
 pub(crate) use policy::SCALING;
 
-/// The content of a block.
+/// Schema of a block's body.
 #[derive(Debug)]
 pub(crate) struct Table {
-    /// Attributes and blocks, in the order of the API.
+    /// Attributes and blocks, in API order.
     pub fields: &'static [Field],
-    /// Puts the finishing touches to what was read.
+    /// Post-processes the decoded object.
     pub finish: Option<fn(&mut Object)>,
 }
 
-/// A block as JSON.
+/// A decoded block.
 pub(crate) type Object = serde_json::Map<String, serde_json::Value>;
 
 /// An attribute or a nested block.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Field {
-    /// Its name in HCL; empty for what only the API knows.
+    /// Name in HCL; empty for labels and API-only fields.
     pub name: &'static str,
-    /// Its name in JSON. One that starts with `@` never leaves this room.
+    /// Name in JSON. Names that start with `@` are internal and are removed from the output.
     pub json: &'static str,
-    /// What it holds.
     pub kind: Kind,
-    /// Whether it must be given.
     pub required: bool,
 }
 
-/// What a field holds and how it looks when nothing is given.
+/// Type of a field, and its default.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Kind {
-    /// The label with this index.
+    /// The block label at this index.
     Label(usize),
-    /// Text, empty by default; null is refused.
+    /// String, empty by default. Null is rejected.
     Text,
-    /// Text, null by default.
+    /// String, null by default.
     MaybeText,
     /// False by default.
     Bool,
     /// Null by default.
     MaybeBool,
-    /// A whole number in a range, zero by default.
+    /// Integer in a range, zero by default.
     Whole(Range),
-    /// A whole number in a range, null by default.
+    /// Integer in a range, null by default.
     MaybeWhole(Range),
-    /// Nanoseconds or a text like `1h30m`, zero by default.
+    /// Nanoseconds or a string such as `1h30m`, zero by default.
     Duration,
-    /// The same, null by default.
+    /// Duration, null by default.
     MaybeDuration,
-    /// A list of texts, null by default.
+    /// List of strings, null by default.
     Texts,
-    /// A list of whole numbers in a range, null by default.
+    /// List of integers in a range, null by default.
     Wholes(Range),
-    /// Names to texts, given as an attribute.
+    /// Map of strings, written as an attribute.
     TextMap,
-    /// Names to texts, given as a block.
+    /// Map of strings, written as a block.
     TextBlock,
-    /// Names to texts, given as a block or as an attribute.
+    /// Map of strings, written as a block or an attribute.
     TextBlockOrMap,
-    /// Names to lists of texts, given as a block.
+    /// Map of string lists, written as a block.
     TextsBlock,
-    /// Anything, given as a block.
+    /// Block without a schema.
     Free,
     /// At most one block, null by default.
     One(&'static Table),
-    /// The same, absent by default.
+    /// At most one block, omitted from the output by default.
     Rare(&'static Table),
-    /// Any number of blocks, a list or null.
+    /// Any number of blocks, decoded to a list; null by default.
     Many(&'static Table),
-    /// Any number of blocks, a map by label or null.
+    /// Any number of blocks, decoded to a map by label; null by default.
     Named(&'static Table),
     /// The scaling policy of a group, null by default.
     GroupScaling,
-    /// Any number of scaling policies of a task, a list or null.
+    /// Any number of scaling policies of a task, decoded to a list; null by default.
     TaskScaling,
-    /// Text in which null is the same as nothing (Nomad: constraints and affinities).
+    /// String for which null means unset, as in Nomad's constraints and affinities.
     LooseText,
-    /// A number cut to eight bits, null by default (Nomad: the weight of an affinity).
+    /// Number truncated to eight bits, as in Nomad's affinity weight; null by default.
     LooseNumber,
-    /// A bool in which null is the same as nothing.
+    /// Boolean for which null means unset.
     LooseBool,
-    /// Base64 text, null by default; only in JSON.
+    /// Base64 string, null by default. Only in API JSON.
     Bytes,
 }
 
-/// Smallest and largest whole number.
+/// Inclusive range of integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Range(pub i128, pub i128);
 
@@ -116,7 +118,7 @@ const fn required(name: &'static str, json: &'static str, kind: Kind) -> Field {
     Field { name, json, kind, required: true }
 }
 
-/// A field that only the API knows.
+/// Returns a field that exists only in API JSON.
 const fn hidden(json: &'static str, kind: Kind) -> Field {
     field("", json, kind)
 }
@@ -126,19 +128,19 @@ const fn table(fields: &'static [Field]) -> Table {
 }
 
 impl Table {
-    /// The field with this name in HCL.
+    /// Looks up a field by its HCL name.
     pub(crate) fn find(&self, name: &str) -> Option<&Field> {
         self.fields.iter().find(|field| !field.name.is_empty() && field.name == name)
     }
 
-    /// How many labels its block has.
+    /// Returns the number of labels that the block takes.
     pub(crate) fn labels(&self) -> usize {
         self.fields.iter().filter(|field| matches!(field.kind, Kind::Label(_))).count()
     }
 }
 
 impl Kind {
-    /// Whether it is written `name { … }`.
+    /// Returns whether the field is written `name { … }`.
     pub(crate) fn is_block(self) -> bool {
         match self {
             Self::TextBlock
@@ -170,13 +172,13 @@ impl Kind {
         }
     }
 
-    /// Whether it is written `name = …`.
+    /// Returns whether the field is written `name = …`.
     pub(crate) fn is_attribute(self) -> bool {
         !matches!(self, Self::Label(_))
             && (!self.is_block() || matches!(self, Self::TextBlockOrMap))
     }
 
-    /// How many labels the block has.
+    /// Returns the number of labels that the block takes.
     pub(crate) fn labels(self) -> usize {
         match self {
             Self::TaskScaling => 1,
@@ -184,7 +186,7 @@ impl Kind {
         }
     }
 
-    /// The table of a nested block.
+    /// Returns the schema of a nested block.
     pub(crate) fn table(self) -> Option<&'static Table> {
         match self {
             Self::One(table) | Self::Rare(table) | Self::Many(table) | Self::Named(table) => {

@@ -1,4 +1,5 @@
-//! ◆ How many run, when they are replaced and started again. (table)
+//! Schema of the policy blocks, such as `update`, `restart`, `reschedule`, `scaling` and
+//! `identity`. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
     Bool, Duration, Free, Label, Many, MaybeBool, MaybeDuration, MaybeText, MaybeWhole, One, Text,
@@ -88,7 +89,7 @@ static MULTIREGION_REGION: Table = table(&[
     field("meta", "Meta", TextBlock),
 ]);
 
-/// `scaling` of a group or a task.
+/// The `scaling` block of a group or task.
 pub(crate) static SCALING: Table = table(&[
     field("min", "Min", MaybeWhole(INT)),
     field("max", "Max", MaybeWhole(INT)),

@@ -1,4 +1,4 @@
-//! ◆ `resources`, `network`, `device`. (table)
+//! Schema of the `resources`, `network` and `device` blocks. Pure: no I/O, clock or randomness.
 
 use super::Kind::{Bool, Label, Many, MaybeWhole, One, Text, TextMap, Texts, Whole};
 use super::constraint::{AFFINITY, CONSTRAINT};

@@ -1,4 +1,4 @@
-//! ◆ `service` and `check`. (table)
+//! Schema of the `service` and `check` blocks. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
     Bool, Duration, Many, MaybeDuration, One, Text, TextBlock, Texts, TextsBlock, Whole,

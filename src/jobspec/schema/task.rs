@@ -1,4 +1,4 @@
-//! ◆ `task` and what belongs to one alone. (table)
+//! Schema of the `task` block and the blocks specific to tasks. Pure: no I/O, clock or randomness.
 
 use super::Kind::{
     Bool, Duration, Free, Label, Many, MaybeBool, MaybeDuration, MaybeText, MaybeWhole, One, Rare,

@@ -1,34 +1,34 @@
-//! ◆ The tree that a job file is read into. Every node knows where it stands and how high the tree below it is.
+//! Syntax tree shared by HCL's native and JSON syntaxes. Every node has a span.
+//! Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
 use crate::source::Span;
 use crate::value::Value;
 
-/// A name with its place.
+/// An identifier or block label.
 #[derive(Debug, Clone)]
 pub(crate) struct Name {
-    /// The name itself, without quotes.
+    /// Without quotes.
     pub text: Rc<str>,
-    /// Where it stands, quotes included.
+    /// Includes any quotes.
     pub span: Span,
 }
 
-/// What stands between two braces, or in a whole file.
+/// Content of a block or a file.
 #[derive(Debug, Clone)]
 pub(crate) struct Body {
-    /// `name = expression`, in the order of the text.
+    /// In source order.
     pub attributes: Vec<Attribute>,
-    /// `type "label" { … }`, in the order of the text.
+    /// In source order.
     pub blocks: Vec<Block>,
-    /// Where a missing thing is reported: at the opening brace.
+    /// Location at which missing items are reported: the opening brace.
     pub missing: Span,
-    /// Whether it was written in JSON, where no object becomes a list of one.
+    /// Whether the body came from JSON, where schemaless objects are not wrapped in a list.
     pub from_json: bool,
 }
 
 impl Body {
-    /// A body with nothing in it.
     pub(crate) fn empty(missing: Span) -> Self {
         Self { attributes: Vec::new(), blocks: Vec::new(), missing, from_json: false }
     }
@@ -37,40 +37,33 @@ impl Body {
 /// `name = expression`.
 #[derive(Debug, Clone)]
 pub(crate) struct Attribute {
-    /// Its name.
     pub name: Name,
-    /// Its value.
     pub value: Expression,
 }
 
 /// `type "label" { … }`.
 #[derive(Debug, Clone)]
 pub(crate) struct Block {
-    /// The word it starts with.
+    /// Block type.
     pub kind: Name,
-    /// Its labels, quoted or not.
     pub labels: Vec<Name>,
     /// The opening brace.
     pub open: Span,
-    /// What stands inside.
     pub body: Body,
 }
 
 impl Block {
-    /// From the word to the last label: where errors about the block as a whole are reported.
+    /// Returns the span of the type and labels, used for errors about the whole block.
     pub(crate) fn definition(&self) -> Span {
         self.labels.last().map_or(self.kind.span, |label| self.kind.span.to(label.span))
     }
 }
 
-/// An expression.
 #[derive(Debug, Clone)]
 pub(crate) struct Expression {
-    /// What it is.
     pub node: Node,
-    /// The whole of it.
     pub span: Span,
-    /// Levels of expressions below and including this one.
+    /// Height of the subtree, including this node.
     pub height: u16,
 }
 
@@ -79,11 +72,11 @@ pub(crate) struct Expression {
 pub(crate) enum Step {
     /// `.name`
     Attribute(Name),
-    /// `[key]` or `.0`, with a key known when it was read.
+    /// `[key]` or `.0` with a literal key.
     Index(Value, Span),
 }
 
-/// Operators between two expressions.
+/// Binary operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operator {
     /// `||`
@@ -114,30 +107,32 @@ pub(crate) enum Operator {
     Remainder,
 }
 
-/// What an expression is.
+/// Kind and operands of an expression.
 #[derive(Debug, Clone)]
 pub(crate) enum Node {
-    /// A number, a word like `true`, or a string without templates.
+    /// A number, a keyword such as `true`, or a string without template sequences.
     Literal(Value),
-    /// A string with templates.
+    /// A string with template sequences.
     Template(Vec<Part>),
-    /// `"${expression}"` with nothing around it, which gives the value itself.
+    /// A lone `"${expression}"`, which yields the value without converting it to a string.
     Wrapped(Box<Expression>),
-    /// `root.name[0]`, kept as text too, because unknown roots are left to the client.
+    /// `root.name[0]`. The source text is kept because undeclared roots are passed on to the
+    /// client.
     Traversal { root: Name, steps: Vec<Step>, text: Rc<str> },
-    /// Steps after an expression that is not a bare name.
+    /// Traversal steps after an expression that is not a bare name.
     Relative { source: Box<Expression>, steps: Vec<Step> },
-    /// `collection[key]` with a key that must be computed; the span covers the brackets.
+    /// `collection[key]` with a computed key.
     Index { collection: Box<Expression>, key: Box<Expression>, brackets: Span },
-    /// `source[*]…` or `source.*…`; `each` is computed for every element, in which [`Node::Element`] stands.
+    /// `source[*]…` or `source.*…`. `each` is evaluated once per element, which it refers to as
+    /// [`Node::Element`].
     Splat { source: Box<Expression>, each: Box<Expression>, marker: Span },
-    /// The element of the innermost splat.
+    /// The current element of the innermost splat.
     Element,
-    /// `name(arguments)`, the last one perhaps to be expanded (`...`).
+    /// `name(arguments)`. `expand` is set if the last argument is followed by `...`.
     Call { name: Name, arguments: Vec<Expression>, expand: bool, open: Span, close: Span },
-    /// `-operand`; the span is the sign's.
+    /// `-operand`, with the span of the operator.
     Negate(Box<Expression>, Span),
-    /// `!operand`; the span is the sign's.
+    /// `!operand`, with the span of the operator.
     Not(Box<Expression>, Span),
     /// `left operator right`
     Binary(Box<Expression>, Operator, Box<Expression>),
@@ -153,33 +148,31 @@ pub(crate) enum Node {
     Parenthesis(Box<Expression>),
 }
 
-/// The left side of an item in an object.
+/// Key of an object item.
 #[derive(Debug, Clone)]
 pub(crate) enum ObjectKey {
-    /// A bare word.
+    /// A bare identifier.
     Name(Name),
-    /// A bare `a.b`, which is refused.
+    /// An unparenthesized traversal such as `a.b`, which evaluation rejects.
     Ambiguous(Span),
-    /// Anything else.
     Expression(Expression),
 }
 
 /// `for key, value in collection : …`
 #[derive(Debug, Clone)]
 pub(crate) struct For {
-    /// The first of two names.
+    /// Key variable, if two variables are declared.
     pub key: Option<Name>,
-    /// The only or second name.
+    /// Value variable.
     pub value: Name,
-    /// What is walked.
     pub collection: Expression,
-    /// Left of `=>`; then an object is built.
+    /// Expression before `=>`. Its presence makes the result an object.
     pub result_key: Option<Expression>,
     /// The result for one element.
     pub result: Expression,
-    /// Behind `if`.
+    /// The `if` clause.
     pub condition: Option<Expression>,
-    /// `...`: results with equal keys are gathered in lists.
+    /// Whether `...` groups the results with equal keys into lists.
     pub group: bool,
     /// The opening bracket or brace.
     pub open: Span,
@@ -188,9 +181,10 @@ pub(crate) struct For {
 /// A part of a template.
 #[derive(Debug, Clone)]
 pub(crate) enum Part {
-    /// Text as it is.
+    /// Literal text.
     Text(Rc<str>, Span),
-    /// `${expression}`; the text between the braces is kept for names left to the client.
+    /// `${expression}`. The source text between the braces is kept for names passed on to the
+    /// client.
     Value(Expression, Rc<str>),
     /// `%{ if }`
     If { condition: Expression, yes: Vec<Part>, no: Vec<Part> },
@@ -199,7 +193,7 @@ pub(crate) enum Part {
 }
 
 impl Expression {
-    /// Where an error about the value as a whole points: its first piece.
+    /// Returns the span of the leading token, where errors about the whole value are reported.
     pub(crate) fn start(&self) -> Span {
         match &self.node {
             Node::Template(parts) => parts.first().map_or(self.span, Part::start),
@@ -223,7 +217,7 @@ impl Expression {
         }
     }
 
-    /// The place of a string's content.
+    /// Returns the span of a string without its quotes.
     pub(crate) fn inside_quotes(&self) -> Span {
         if self.span.end >= self.span.start + 2 {
             Span { start: self.span.start + 1, end: self.span.end - 1, ..self.span }

@@ -1,4 +1,4 @@
-//! ◆ From tokens to expressions.
+//! Expression parser. Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
@@ -8,10 +8,9 @@ use super::token::{Kind, Token};
 use crate::source::Span;
 use crate::value::{Number, Value};
 
-/// Highest tree, so that walking and dropping it never exhausts the stack.
+/// Maximum tree height, which bounds the recursion of evaluation and drop.
 const MAX_HEIGHT: u16 = 250;
 
-/// Operators from the loosest to the tightest binding.
 const LEVELS: &[&[(&str, Operator)]] = &[
     &[("||", Operator::Or)],
     &[("&&", Operator::And)],
@@ -30,7 +29,6 @@ const OPEN_END: &str =
     "before the end of the file. This may be caused by incorrect nesting elsewhere in this file.";
 
 impl Parser<'_, '_> {
-    /// An expression with nothing behind it: the value of a variable on the command line.
     pub(super) fn whole_expression(&mut self) -> Read<Expression> {
         let expression = self.with_newlines(false, Self::expression)?;
         self.with_newlines(false, |parser| {
@@ -49,7 +47,6 @@ impl Parser<'_, '_> {
         self.deeper(Self::conditional)
     }
 
-    /// A node with its height, refused when the tree grows too high.
     pub(super) fn node(&mut self, span: Span, node: Node) -> Read<Expression> {
         let height = 1 + highest_child(&node);
         if height > MAX_HEIGHT {
@@ -139,7 +136,6 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// A keyword, a call or the root of a traversal.
     fn word(&mut self) -> Read<Expression> {
         let token = self.read();
         let mut name = self.name(token);
@@ -364,7 +360,6 @@ impl Parser<'_, '_> {
         self.node(span, Node::For(Box::new(parts)))
     }
 
-    /// `value in` or `key, value in`
     pub(super) fn for_names(&mut self) -> Read<(Option<Name>, Name)> {
         let first = self.read();
         if first.kind != Kind::Identifier {
@@ -388,7 +383,6 @@ impl Parser<'_, '_> {
         Ok((key, value))
     }
 
-    /// `.name`, `[key]`, `.*` and `[*]` behind an expression.
     fn steps(&mut self, mut source: Expression) -> Read<Expression> {
         loop {
             let next = self.peek();
@@ -413,7 +407,6 @@ impl Parser<'_, '_> {
                 self.step(source, Step::Attribute(name), next.span)
             }
             Kind::Number => {
-                // `a.0.1` is read as the number 0.1 behind a dot.
                 let text = self.text(next).to_owned();
                 let mut source = source;
                 for part in text.split('.') {
@@ -483,7 +476,6 @@ impl Parser<'_, '_> {
         self.node(span, Node::Splat { source, each, marker })
     }
 
-    /// Adds a step to a traversal, or starts one after another kind of expression.
     fn step(&mut self, source: Expression, step: Step, end: Span) -> Read<Expression> {
         let span = source.span.to(end);
         let node = match source.node {

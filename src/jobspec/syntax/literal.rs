@@ -1,10 +1,9 @@
-//! ◆ Escapes in quoted strings and heredocs.
+//! Escape sequences in quoted strings and heredocs. Pure: no I/O, clock or randomness.
 
 use super::scan::Input;
 use crate::error::Complaints;
 use crate::source::Span;
 
-/// The text of a token in quotes: backslash escapes read, `$${` and `%%{` undoubled.
 pub(super) fn quoted(input: Input<'_>, span: Span, complaints: &mut Complaints) -> String {
     let raw = input.slice(span);
     let mut out = String::with_capacity(raw.len());
@@ -33,7 +32,6 @@ pub(super) fn quoted(input: Input<'_>, span: Span, complaints: &mut Complaints) 
     out
 }
 
-/// The text of a heredoc token: only `$${` and `%%{` are undoubled.
 pub(super) fn plain(raw: &str) -> String {
     raw.replace("$${", "${").replace("%%{", "%{")
 }
@@ -48,7 +46,6 @@ fn doubled(rest: &str) -> Option<&'static str> {
     }
 }
 
-/// The character of an escape and how long the escape is in bytes.
 fn escape(rest: &str) -> (Option<char>, usize) {
     let Some(selector) = rest[1..].chars().next() else { return (None, 1) };
     let simple = match selector {

@@ -1,5 +1,4 @@
-//! ◆ From tokens to bodies: attributes and blocks. The first thing that makes no sense ends the reading, because what
-//! follows it would be guesswork.
+//! Body parser. Stops at the first syntax error. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,19 +10,15 @@ use super::token::{Kind, Token};
 use crate::error::Complaints;
 use crate::source::Span;
 
-/// Deepest nesting of blocks and of expressions in the text.
 pub(super) const MAX_DEPTH: usize = 64;
 
-/// Reading stopped; a complaint says why.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stopped;
 
 pub(super) type Read<T> = Result<T, Stopped>;
 
-/// Names of attributes that a body has, and where.
 type Names = BTreeMap<Rc<str>, Span>;
 
-/// A place in the tokens. Line breaks are tokens or nothing, depending on what is being read.
 pub(super) struct Parser<'a, 'c> {
     pub(super) input: Input<'a>,
     tokens: &'a [Token],
@@ -64,7 +59,6 @@ impl<'a, 'c> Parser<'a, 'c> {
         token
     }
 
-    /// Reads the sign if it is next.
     pub(super) fn accept(&mut self, sign: &str) -> bool {
         let found = self.peek().is(sign);
         if found {
@@ -73,7 +67,6 @@ impl<'a, 'c> Parser<'a, 'c> {
         found
     }
 
-    /// Runs `inner` with line breaks as tokens, or as nothing.
     pub(super) fn with_newlines<T>(
         &mut self,
         newlines: bool,
@@ -85,11 +78,10 @@ impl<'a, 'c> Parser<'a, 'c> {
         result
     }
 
-    /// Runs `inner` one level deeper.
     pub(super) fn deeper<T>(&mut self, inner: impl FnOnce(&mut Self) -> Read<T>) -> Read<T> {
         if self.depth >= MAX_DEPTH {
             let span = self.peek().span;
-            let detail = format!("Nothing may be nested more than {MAX_DEPTH} levels deep.");
+            let detail = format!("The maximum nesting depth is {MAX_DEPTH} levels.");
             return self.stop(span, "Nested too deeply", detail);
         }
         self.depth += 1;
@@ -116,7 +108,6 @@ impl<'a, 'c> Parser<'a, 'c> {
         Name { text: self.text(token).into(), span: token.span }
     }
 
-    /// A whole file.
     pub(super) fn file(&mut self) -> Read<Body> {
         let missing = self.input.span(0, 0);
         let body = self.body(missing)?;
@@ -245,7 +236,6 @@ impl<'a, 'c> Parser<'a, 'c> {
         Ok(body)
     }
 
-    /// `{ name = value }`
     fn one_line_body(&mut self, missing: Span) -> Read<Body> {
         let token = self.read();
         let name = self.name(token);
@@ -268,7 +258,6 @@ impl<'a, 'c> Parser<'a, 'c> {
         Ok(Body { attributes: vec![Attribute { name, value }], ..Body::empty(missing) })
     }
 
-    /// A quoted label, in which templates have no meaning.
     fn label(&mut self) -> Read<Name> {
         let open = self.read();
         let mut text = String::new();

@@ -1,9 +1,4 @@
-//! ◆ From text to tokens. Strings are taken apart here too, because a template inside a string contains tokens again.
-//!
-//! The scanner stands in one of three states, kept on a stack:
-//!
-//! Code —`"`→ Quoted —`${`→ Code (until its `}`) …
-//! Code —`<<X`→ Heredoc —`${`→ Code …
+//! Tokenizer. Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
@@ -11,57 +6,42 @@ use super::token::{Kind, Token};
 use crate::error::Complaints;
 use crate::source::{FileId, Span};
 
-/// Deepest nesting of strings in templates in strings.
 const MAX_DEPTH: usize = 64;
-/// Longest line that opens a heredoc.
 const MAX_MARKER: usize = 256;
-/// Most tokens of one text.
 const MAX_TOKENS: usize = 2_000_000;
 
-/// A text to read and where it lies in its file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Input<'a> {
-    /// The text.
     pub text: &'a str,
-    /// Its file.
     pub file: FileId,
-    /// Where the text starts in the file.
     pub base: u32,
 }
 
 impl Input<'_> {
-    /// The span of a stretch of the text.
     pub(crate) fn span(&self, start: usize, end: usize) -> Span {
         let at = |offset| self.base.saturating_add(u32::try_from(offset).unwrap_or(u32::MAX));
         Span { file: self.file, start: at(start), end: at(end) }
     }
 
-    /// The text of a span of it.
     pub(crate) fn slice(&self, span: Span) -> &str {
         let at = |offset: u32| offset.saturating_sub(self.base) as usize;
         self.text.get(at(span.start)..at(span.end)).unwrap_or("")
     }
 }
 
-/// The tokens of a file or an expression. `None` if something was complained about.
 pub(crate) fn code(input: Input<'_>, complaints: &mut Complaints) -> Option<Vec<Token>> {
     Scanner::new(input, complaints, State::Code { braces: 0, nested: false }).run()
 }
 
-/// The tokens of a bare template: the content of a string without its quotes.
 pub(crate) fn template(input: Input<'_>, complaints: &mut Complaints) -> Option<Vec<Token>> {
     Scanner::new(input, complaints, State::Bare).run()
 }
 
 #[derive(Debug, Clone)]
 enum State {
-    /// Expressions and blocks; `nested` inside a template sequence, which ends when the braces are even.
     Code { braces: usize, nested: bool },
-    /// Inside quotes.
     Quoted,
-    /// A template without quotes: a string of a JSON file.
     Bare,
-    /// Inside a heredoc with this marker.
     Heredoc { marker: Rc<str> },
 }
 
@@ -75,7 +55,6 @@ struct Scanner<'a, 'c> {
     no_comment_ends: bool,
 }
 
-/// Longest first, so that `==` is not read as `=`.
 const SIGNS: &[&str] = &[
     "...", "==", "!=", "<=", ">=", "=>", "&&", "||", "::", "{", "}", "[", "]", "(", ")", "=", "<",
     ">", "+", "-", "*", "/", "%", "!", ".", ",", "?", ":",
@@ -164,7 +143,6 @@ impl<'a, 'c> Scanner<'a, 'c> {
         if let Some(length) = end {
             self.at += length + 2;
         } else {
-            // What is not found once need not be looked for again.
             self.no_comment_ends = true;
             self.push(Kind::Sign("/"), self.at + 1);
         }
@@ -173,7 +151,6 @@ impl<'a, 'c> Scanner<'a, 'c> {
     fn line_comment(&mut self) {
         let rest = self.rest();
         let line = rest.find('\n').unwrap_or(rest.len());
-        // A carriage return before the line break belongs to it, any other to the comment.
         let carriage = usize::from(line < rest.len() && rest[..line].ends_with('\r'));
         self.at += line - carriage;
     }
@@ -209,9 +186,7 @@ impl<'a, 'c> Scanner<'a, 'c> {
         self.states.push(State::Code { braces: 0, nested: true });
     }
 
-    /// `<<EOT` or `<<-EOT`, which must end its line.
     fn open_heredoc(&mut self) {
-        // Looking no further than a marker may be long keeps `<<<<<<…` cheap.
         let mut end = self.rest().len().min(MAX_MARKER);
         while !self.rest().is_char_boundary(end) {
             end -= 1;
@@ -295,7 +270,6 @@ fn opens(rest: &str, sign: char) -> bool {
     chars.next() == Some(sign) && chars.next() == Some('{')
 }
 
-/// How many bytes of plain text stand before the next template, quote or line break.
 fn text_length(rest: &str, quoted: bool) -> usize {
     let bytes = rest.as_bytes();
     let mut at = 0;
@@ -304,7 +278,6 @@ fn text_length(rest: &str, quoted: bool) -> usize {
             b'"' | b'\n' if quoted => break,
             b'\r' if quoted && bytes.get(at + 1) == Some(&b'\n') => break,
             b'\\' if quoted => {
-                // The escaped character may be longer than a byte; what follows its first byte is plain.
                 at += if bytes.get(at + 1).is_some_and(|next| *next != b'\n') { 2 } else { 1 };
                 continue;
             }
@@ -346,12 +319,10 @@ fn number_length(rest: &str) -> usize {
     end
 }
 
-/// Whether a name may start with this character.
 pub(crate) fn starts_name(c: char) -> bool {
     c.is_alphabetic() || c == '_'
 }
 
-/// Whether a name may go on with this character.
 pub(crate) fn continues_name(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '-' || ('\u{300}'..='\u{36f}').contains(&c)
 }

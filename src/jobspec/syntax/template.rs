@@ -1,7 +1,4 @@
-//! ◆ Strings, heredocs and the templates in them.
-//!
-//! Whitespace is cut one token at a time, as the original does it: `~` reaches to the end of a line in a heredoc and no
-//! further, because each line is a token of its own.
+//! Template parser. Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
@@ -12,7 +9,6 @@ use super::token::{Kind, Token};
 use crate::source::Span;
 use crate::value::Value;
 
-/// A template before its directives are put together.
 enum Piece {
     Text { text: String, span: Span },
     Value(Expression, Rc<str>),
@@ -23,7 +19,6 @@ enum Piece {
     EndFor(Span),
 }
 
-/// What ended a list of parts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Else,
@@ -33,7 +28,6 @@ enum Ending {
 }
 
 impl Parser<'_, '_> {
-    /// A quoted string or a heredoc.
     pub(super) fn string(&mut self) -> Read<Expression> {
         let open = self.read();
         let (end, flush) = match open.kind {
@@ -47,7 +41,6 @@ impl Parser<'_, '_> {
         self.assemble_expression(pieces, open.span.to(close.span), close)
     }
 
-    /// The content of a string without quotes, to the end of the text.
     pub(super) fn bare_template(&mut self) -> Read<Expression> {
         let start = self.peek().span.at_start();
         let (pieces, close) = self.pieces(Kind::End)?;
@@ -77,7 +70,6 @@ impl Parser<'_, '_> {
         self.assemble(&mut pieces, &mut parts, &mut opener, close)?;
         match <[Part; 1]>::try_from(parts) {
             Ok([Part::Value(inner, text)]) => {
-                // A name left to the client keeps the spaces around it.
                 let inner = match inner.node {
                     Node::Traversal { root, steps, .. } => {
                         Expression { node: Node::Traversal { root, steps, text }, ..inner }
@@ -130,7 +122,6 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// `${ … }` or `%{ … }` behind its opening.
     fn sequence(&mut self, open: Token) -> Read<(Piece, Token)> {
         if open.kind == Kind::OpenControl {
             return self.control(open);
@@ -200,8 +191,6 @@ impl Parser<'_, '_> {
         Ok((piece, close))
     }
 
-    /// Puts directives together with what stands between them and their ends. `opener` is the directive being
-    /// filled: its name and place.
     fn assemble(
         &mut self,
         pieces: &mut std::vec::IntoIter<Piece>,
@@ -289,7 +278,6 @@ impl Parser<'_, '_> {
     }
 }
 
-/// `<<-`: takes away the indentation that all lines share. Blank lines neither count nor change.
 fn dedent(pieces: &mut [Piece]) {
     let indent = |text: &str| text.len() - text.trim_start().len();
     let mut shared = usize::MAX;

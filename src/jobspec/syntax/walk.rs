@@ -1,19 +1,17 @@
-//! ◆ Which names an expression uses.
+//! Finds the variable references in an expression. Pure: no I/O, clock or randomness.
 
 use super::ast::{Expression, Name, Node, ObjectKey, Part, Step};
 
-/// A use of a name: its root and the steps behind it.
+/// A variable reference: its root name and traversal steps.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reference<'e> {
-    /// The first name.
     pub root: &'e Name,
-    /// What follows.
     pub steps: &'e [Step],
-    /// The whole of it.
+    /// The complete traversal expression.
     pub whole: &'e Expression,
 }
 
-/// All names that an expression uses, those that its own `for` declares included.
+/// Returns all references in an expression, including those to its own `for` variables.
 pub(crate) fn references(expression: &Expression) -> Vec<Reference<'_>> {
     let mut found = Vec::new();
     visit(expression, &mut found);

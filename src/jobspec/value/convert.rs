@@ -1,4 +1,4 @@
-//! ◆ From a value of one type to a value of another, or why not.
+//! Type conversion of values. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -6,11 +6,11 @@ use std::rc::Rc;
 use super::types::unify;
 use super::{Number, Type, Value};
 
-/// Why a value cannot become another type. The text fits behind a colon.
+/// Reason for a failed conversion, worded to follow a colon.
 pub(crate) type Mismatch = String;
 
-/// The value as the type demands it. Strings and numbers, strings and bools turn into each other where the text allows;
-/// tuples into lists and sets, objects into maps; a demand of `Any` changes nothing.
+/// Converts `value` to type `to`. Strings convert to and from numbers and booleans, tuples to lists
+/// and sets, and objects to maps. `Any` leaves the value unchanged.
 pub(crate) fn convert(value: &Value, to: &Type) -> Result<Value, Mismatch> {
     if let Value::Null(_) = value {
         return Ok(Value::Null(to.clone()));
@@ -66,7 +66,7 @@ fn to_sequence(value: &Value, of: &Type, to: &Type, set: bool) -> Result<Value, 
     made.map_err(|too_large| too_large.to_string())
 }
 
-/// The element type demanded, or for `Any` the one that the elements have in common.
+/// Returns `of`, or the unified type of the elements if `of` is `Any`.
 fn element_type(items: &[Value], of: &Type) -> Result<Type, Mismatch> {
     if *of != Type::Any || items.is_empty() {
         return Ok(of.clone());

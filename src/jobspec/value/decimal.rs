@@ -1,8 +1,9 @@
-//! ◆ Decimal digits of binary numbers: all of them, the fewest that read back as the same number, or a given count.
+//! Binary-to-decimal conversion: exact, shortest round-trip, or rounded to a number of digits.
+//! Pure: no I/O, clock or randomness.
 
 use num_bigint::BigUint;
 
-/// Digits with the point put in, zeros added where needed.
+/// Inserts the decimal point into `digits`, padding with zeros as needed.
 pub(crate) fn place_point(digits: &str, point: i64) -> String {
     if digits.is_empty() {
         return "0".to_owned();
@@ -19,7 +20,8 @@ pub(crate) fn place_point(digits: &str, point: i64) -> String {
     }
 }
 
-/// Exact decimal digits of `mantissa * 2^exponent` without zeros at the end, and the place of the point.
+/// Returns the exact digits of `mantissa * 2^exponent` without trailing zeros, and the position of
+/// the decimal point.
 pub(super) fn decimal(mantissa: &BigUint, exponent: i64) -> (String, i64) {
     let mut point = 0i64;
     let value = if exponent >= 0 {
@@ -35,16 +37,16 @@ pub(super) fn decimal(mantissa: &BigUint, exponent: i64) -> (String, i64) {
     if trimmed.is_empty() { (String::new(), 0) } else { (trimmed.to_owned(), point) }
 }
 
-/// The shortest decimal between the midpoints to the neighbours of the number at its precision. The digits of the
-/// number are walked until cutting or rounding up there stays inside.
+/// Returns the shortest decimal that lies between the midpoints to the neighbouring floats at this
+/// precision. Scans the digits until truncating or rounding up stays inside that interval.
 pub(super) fn shortest(mantissa: &BigUint, exponent: i64, precision: u64) -> (String, i64) {
-    // The lowest bit stands for half a unit in the last place.
+    // The lowest bit represents half a unit in the last place.
     let up = (precision + 1).saturating_sub(mantissa.bits());
     let wide = mantissa << up;
     let exponent = exponent - i64::try_from(up).unwrap_or(0);
     let inclusive = !wide.bit(1);
     let neighbours = [&wide - 1u8, wide.clone(), &wide + 1u8].map(|m| decimal(&m, exponent));
-    // A neighbour may have its first digit at another place: 0.0999… below 0.1000…
+    // Align the digits, because a neighbour may have a different magnitude: 0.0999… below 0.1000…
     let point = neighbours.iter().map(|(_, point)| *point).max().unwrap_or(0);
     let [lower, digits, upper] = neighbours.map(|(digits, own)| {
         format!("{}{digits}", "0".repeat(usize::try_from(point - own).unwrap_or(0)))
@@ -66,14 +68,14 @@ pub(super) fn shortest(mantissa: &BigUint, exponent: i64, precision: u64) -> (St
     trimmed((digits, point))
 }
 
-/// Without zeros at the start.
+/// Removes leading zeros.
 fn trimmed((digits, point): (String, i64)) -> (String, i64) {
     let kept = digits.trim_start_matches('0');
     let zeros = i64::try_from(digits.len() - kept.len()).unwrap_or(0);
     (kept.to_owned(), point - zeros)
 }
 
-/// Whether the digits round up when cut to `count`; a tie goes to the even digit.
+/// Returns whether keeping `count` digits rounds up. Ties round to even.
 pub(crate) fn rounds_up(digits: &[u8], count: usize) -> bool {
     match digits.get(count) {
         None => false,
@@ -84,7 +86,7 @@ pub(crate) fn rounds_up(digits: &[u8], count: usize) -> bool {
     }
 }
 
-/// The first `count` digits, one added at the end if `up`, zeros at the end dropped.
+/// Keeps the first `count` digits, increments the last one if `up`, and removes trailing zeros.
 pub(crate) fn cut(digits: &str, point: i64, count: usize, up: bool) -> (String, i64) {
     let mut kept: Vec<u8> = digits.bytes().take(count).collect();
     if up {

@@ -1,7 +1,10 @@
-//! ◆ Values of HCL expressions.
+//! Values of HCL expressions.
 //!
-//! Sequences and maps are shared and immutable, so cloning is cheap. Each carries how many values lie in it and how
-//! deep, and refuses to be built beyond a bound: `[x, x]` of `[y, y]` of … doubles with every line of a hostile file.
+//! Collections are immutable and shared, so cloning is cheap. Each caches its size and depth, and
+//! construction fails beyond a limit: otherwise a chain of locals like `[x, x]` would double in
+//! size with every line.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub(crate) mod convert;
 pub(crate) mod decimal;
@@ -15,21 +18,21 @@ use std::rc::Rc;
 pub(crate) use number::Number;
 pub(crate) use types::Type;
 
-/// Most values inside one value.
+/// Maximum number of nested values in one value.
 const MAX_NODES: usize = 300_000;
-/// Most bytes of text inside one value.
+/// Maximum total length of the strings in one value.
 const MAX_BYTES: usize = 32 << 20;
-/// Deepest nesting of lists and maps.
+/// Maximum nesting depth of collections.
 const MAX_DEPTH: usize = 100;
 
-/// A value would be too large or too deep.
+/// A value would exceed the size or depth limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the value is too large: more than {MAX_NODES} elements, {MAX_BYTES} bytes or {MAX_DEPTH} levels"
 )]
 pub(crate) struct TooLarge;
 
-/// How much lies in a value.
+/// Cached size of a value.
 #[derive(Debug, Clone, Copy, Default)]
 struct Size {
     nodes: usize,
@@ -62,7 +65,7 @@ pub(crate) struct Sequence {
     size: Size,
 }
 
-/// Entries of a map or object, in the order of their names.
+/// Entries of a map or object, sorted by key.
 #[derive(Debug)]
 pub(crate) struct Table {
     entries: BTreeMap<Rc<str>, Value>,
@@ -72,19 +75,16 @@ pub(crate) struct Table {
 /// A value of an expression.
 #[derive(Debug, Clone)]
 pub(crate) enum Value {
-    /// Nothing, of a type.
+    /// A typed null.
     Null(Type),
-    /// Text.
     String(Rc<str>),
-    /// A number.
     Number(Number),
-    /// True or false.
     Bool(bool),
-    /// Elements of the one type given.
+    /// Elements of a single type.
     List(Rc<Type>, Rc<Sequence>),
-    /// Distinct elements of the one type given, in order.
+    /// Sorted, distinct elements of a single type.
     Set(Rc<Type>, Rc<Sequence>),
-    /// Entries of the one type given.
+    /// Entries of a single type.
     Map(Rc<Type>, Rc<Table>),
     /// Elements of any types.
     Tuple(Rc<Sequence>),
@@ -96,44 +96,41 @@ impl Value {
     /// An untyped null.
     pub(crate) const NULL: Self = Self::Null(Type::Any);
 
-    /// Text.
     pub(crate) fn string(text: impl Into<Rc<str>>) -> Self {
         Self::String(text.into())
     }
 
-    /// A number from a count or an index.
+    /// Creates a number from a count or index.
     pub(crate) fn count(value: usize) -> Self {
         Self::Number(Number::from(value))
     }
 
-    /// A tuple.
     pub(crate) fn tuple(items: Vec<Self>) -> Result<Self, TooLarge> {
         Ok(Self::Tuple(sequence(items)?))
     }
 
-    /// A list; the elements have the type already.
+    /// Creates a list. The elements must already have type `of`.
     pub(crate) fn list(of: Type, items: Vec<Self>) -> Result<Self, TooLarge> {
         Ok(Self::List(Rc::new(of), sequence(items)?))
     }
 
-    /// A set; the elements have the type already and are sorted and freed of repetitions here.
+    /// Creates a set, sorting and deduplicating the elements. They must already have type `of`.
     pub(crate) fn set(of: Type, mut items: Vec<Self>) -> Result<Self, TooLarge> {
         items.sort_by(order);
         items.dedup_by(|a, b| a.equals(b));
         Ok(Self::Set(Rc::new(of), sequence(items)?))
     }
 
-    /// A map; the values have the type already.
+    /// Creates a map. The values must already have type `of`.
     pub(crate) fn map(of: Type, entries: BTreeMap<Rc<str>, Self>) -> Result<Self, TooLarge> {
         Ok(Self::Map(Rc::new(of), table(entries)?))
     }
 
-    /// An object.
     pub(crate) fn object(entries: BTreeMap<Rc<str>, Self>) -> Result<Self, TooLarge> {
         Ok(Self::Object(table(entries)?))
     }
 
-    /// Its type.
+    /// Returns the value's type.
     pub(crate) fn kind(&self) -> Type {
         match self {
             Self::Null(kind) => kind.clone(),
@@ -152,7 +149,7 @@ impl Value {
         }
     }
 
-    /// What errors call its type.
+    /// Returns the type name used in errors.
     pub(crate) fn kind_name(&self) -> String {
         match self {
             Self::Tuple(_) => "tuple".to_owned(),
@@ -167,12 +164,10 @@ impl Value {
         }
     }
 
-    /// Null of any type.
     pub(crate) fn is_null(&self) -> bool {
         matches!(self, Self::Null(_))
     }
 
-    /// The text of a string.
     pub(crate) fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),
@@ -180,7 +175,6 @@ impl Value {
         }
     }
 
-    /// The number of a number.
     pub(crate) fn as_number(&self) -> Option<&Number> {
         match self {
             Self::Number(number) => Some(number),
@@ -188,7 +182,6 @@ impl Value {
         }
     }
 
-    /// The truth of a bool.
     pub(crate) fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(value) => Some(*value),
@@ -196,7 +189,7 @@ impl Value {
         }
     }
 
-    /// The elements of a list, set or tuple.
+    /// Returns the elements of a list, set or tuple.
     pub(crate) fn items(&self) -> Option<&[Self]> {
         match self {
             Self::List(_, items) | Self::Set(_, items) | Self::Tuple(items) => Some(&items.items),
@@ -204,7 +197,7 @@ impl Value {
         }
     }
 
-    /// The entries of a map or object.
+    /// Returns the entries of a map or object.
     pub(crate) fn entries(&self) -> Option<&BTreeMap<Rc<str>, Self>> {
         match self {
             Self::Map(_, table) | Self::Object(table) => Some(&table.entries),
@@ -212,8 +205,8 @@ impl Value {
         }
     }
 
-    /// Keys and values to walk: positions for lists and tuples, names for maps and objects, the elements themselves
-    /// for sets. `None` for what cannot be walked.
+    /// Returns the key-value pairs for iteration, or `None` for a non-collection. Keys are indexes
+    /// for lists and tuples, names for maps and objects, and the elements themselves for sets.
     pub(crate) fn pairs(&self) -> Option<Vec<(Self, Self)>> {
         match self {
             Self::List(_, items) | Self::Tuple(items) => Some(
@@ -233,7 +226,7 @@ impl Value {
         }
     }
 
-    /// How many values lie in it, itself included: what a walk over it costs.
+    /// Returns the fuel cost of traversing the value: one per node and one per 64 bytes of text.
     pub(crate) fn nodes(&self) -> usize {
         let size = self.size();
         size.nodes + size.bytes / 64
@@ -249,7 +242,7 @@ impl Value {
         }
     }
 
-    /// Equal in type and content; nulls are equal to each other and to nothing else.
+    /// Compares type and content. All nulls are equal to each other, regardless of type.
     pub(crate) fn equals(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Null(_), Self::Null(_)) => true,
@@ -295,7 +288,7 @@ fn table(entries: BTreeMap<Rc<str>, Value>) -> Result<Rc<Table>, TooLarge> {
     Ok(Rc::new(Table { entries, size }))
 }
 
-/// The order of elements in a set: strings by their bytes, numbers by size, everything else by content.
+/// Total order of set elements: strings by bytes, numbers by value, collections lexicographically.
 pub(crate) fn order(a: &Value, b: &Value) -> Ordering {
     let rank = |value: &Value| match value {
         Value::Bool(_) => 0,

@@ -1,5 +1,5 @@
-//! ◆ Numbers as HCL has them: binary floats of up to 512 bits, so that `0.1 + 0.2` prints `0.3` and
-//! integers of any sensible size stay exact.
+//! HCL numbers: binary floats with up to 512 bits of precision, so that `0.1 + 0.2` prints as `0.3`
+//! and large integers stay exact. Pure: no I/O, clock or randomness.
 
 use std::cmp::Ordering;
 
@@ -7,31 +7,29 @@ use num_bigint::BigUint;
 
 use super::decimal::{decimal, place_point, shortest};
 
-/// Precision of literals and of results that need it.
+/// Precision of literals and maximum precision of products, in bits.
 const PRECISION: u64 = 512;
-/// Numbers whose binary exponent leaves this range become infinite or zero, so that no input can
-/// make a number of a million digits.
+/// Bound on the binary exponent. Numbers beyond it become infinite or zero, which limits their
+/// printed length.
 const EXPONENT_LIMIT: i64 = 1 << 12;
 
-/// A number. Zero has a sign, as in IEEE 754.
+/// An arbitrary-precision float. Zero is signed, as in IEEE 754.
 #[derive(Debug, Clone)]
 pub(crate) enum Number {
-    /// `mantissa * 2^exponent`, the mantissa odd or zero and at most `precision` bits long.
+    /// `mantissa * 2^exponent`. The mantissa is odd or zero, and at most `precision` bits long.
     Finite { negative: bool, mantissa: BigUint, exponent: i64, precision: u64 },
-    /// Plus or minus infinity.
     Infinite { negative: bool },
 }
 
 use Number::{Finite, Infinite};
 
 impl Number {
-    /// Zero.
     pub(crate) fn zero() -> Self {
         Self::from(0i64)
     }
 
-    /// Reads decimal digits with an optional sign, fraction and exponent. `None` for anything else and for
-    /// exponents beyond a few thousand.
+    /// Parses decimal digits with an optional sign, fraction and exponent. Returns `None` for other
+    /// text, more than 1,024 digits, or an exponent beyond ±1,500.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (negative, text) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
@@ -59,7 +57,7 @@ impl Number {
         })
     }
 
-    /// Reads an integer in a base of 2 to 62 (digits, then lower, then upper case letters).
+    /// Parses an integer in base 2 to 62 (digits, then lowercase, then uppercase letters).
     pub(crate) fn parse_radix(text: &str, base: u32) -> Option<Self> {
         let (negative, digits) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
@@ -73,7 +71,7 @@ impl Number {
             let digit = match byte {
                 b'0'..=b'9' => byte - b'0',
                 b'a'..=b'z' => byte - b'a' + 10,
-                // Go: up to base 36 both cases mean the same.
+                // As in Go, letters are case-insensitive up to base 36.
                 b'A'..=b'Z' if base <= 36 => byte - b'A' + 10,
                 b'A'..=b'Z' => byte - b'A' + 36,
                 _ => return None,
@@ -87,7 +85,7 @@ impl Number {
         Some(Self::rounded(negative, value, 0, precision))
     }
 
-    /// A 64-bit float, kept at its own precision. Not-a-number is refused.
+    /// Converts an `f64`, keeping its 53-bit precision. Returns `None` for NaN.
     pub(crate) fn from_f64(value: f64) -> Option<Self> {
         if value.is_nan() {
             return None;
@@ -139,12 +137,12 @@ impl Number {
         let shifted = a << shift;
         let (quotient, rest) = (&shifted / b, &shifted % b);
         let exponent = exponent - i64::try_from(shift).unwrap_or(0);
-        // One more bit carries the rest, so that rounding sees it.
+        // Add a sticky bit for a non-zero remainder, so that rounding is correct.
         let quotient = (quotient << 1u8) + u8::from(rest != BigUint::ZERO);
         Self::rounded(negative, quotient, exponent - 1, precision)
     }
 
-    /// The sum, or `None` for opposite infinities.
+    /// Returns the sum, or `None` for opposite infinities.
     pub(crate) fn add(&self, other: &Self) -> Option<Self> {
         match (self, other) {
             (
@@ -176,12 +174,12 @@ impl Number {
         }
     }
 
-    /// The difference, or `None` for equal infinities.
+    /// Returns the difference, or `None` for equal infinities.
     pub(crate) fn sub(&self, other: &Self) -> Option<Self> {
         self.add(&other.neg())
     }
 
-    /// The product, or `None` for zero times infinity.
+    /// Returns the product, or `None` for zero times infinity.
     pub(crate) fn mul(&self, other: &Self) -> Option<Self> {
         let negative = self.is_negative() != other.is_negative();
         match (self, other) {
@@ -198,7 +196,7 @@ impl Number {
         }
     }
 
-    /// The quotient; a number over zero is infinite, zero over zero is `None`.
+    /// Returns the quotient. Division by zero is infinite; 0/0 and ∞/∞ are `None`.
     pub(crate) fn div(&self, other: &Self) -> Option<Self> {
         let negative = self.is_negative() != other.is_negative();
         match (self, other) {
@@ -220,8 +218,7 @@ impl Number {
         }
     }
 
-    /// The rest of a division whose quotient is cut towards zero. Nomad: the rest of a division by zero is the
-    /// number itself.
+    /// Returns the remainder of truncated division. As in Nomad, `x % 0` is `x`.
     pub(crate) fn rem(&self, other: &Self) -> Option<Self> {
         if other.is_zero() || matches!(other, Infinite { .. }) {
             return Some(self.clone());
@@ -233,7 +230,6 @@ impl Number {
         self.sub(&other.mul(&whole)?)
     }
 
-    /// The number with the other sign.
     #[must_use]
     pub(crate) fn neg(&self) -> Self {
         let mut out = self.clone();
@@ -243,13 +239,12 @@ impl Number {
         if out.is_zero() { Self::zero() } else { out }
     }
 
-    /// The number without its sign.
     #[must_use]
     pub(crate) fn abs(&self) -> Self {
         if self.is_negative() { self.neg() } else { self.clone() }
     }
 
-    /// Cut towards zero.
+    /// Rounds towards zero.
     #[must_use]
     pub(crate) fn trunc(&self) -> Self {
         match self {
@@ -261,7 +256,6 @@ impl Number {
         }
     }
 
-    /// The largest whole number not above this one.
     #[must_use]
     pub(crate) fn floor(&self) -> Self {
         let cut = self.trunc();
@@ -272,13 +266,12 @@ impl Number {
         }
     }
 
-    /// The smallest whole number not below this one.
     #[must_use]
     pub(crate) fn ceil(&self) -> Self {
         self.neg().floor().neg()
     }
 
-    /// Below zero (minus zero counts as not below).
+    /// Returns whether the number is below zero. Negative zero is not.
     pub(crate) fn is_negative(&self) -> bool {
         match self {
             Finite { negative, .. } => *negative && !self.is_zero(),
@@ -286,22 +279,21 @@ impl Number {
         }
     }
 
-    /// Zero of either sign.
+    /// True for zero of either sign.
     pub(crate) fn is_zero(&self) -> bool {
         matches!(self, Finite { mantissa, .. } if mantissa.bits() == 0)
     }
 
-    /// Finite and without a fraction.
+    /// Returns whether the number is a finite integer.
     pub(crate) fn is_whole(&self) -> bool {
         matches!(self, Finite { exponent, .. } if *exponent >= 0)
     }
 
-    /// Not plus or minus infinity.
     pub(crate) fn is_finite(&self) -> bool {
         matches!(self, Finite { .. })
     }
 
-    /// The exact value, if it is whole and fits.
+    /// Returns the exact value, if it is an integer in range.
     pub(crate) fn to_i128(&self) -> Option<i128> {
         let Finite { negative, mantissa, exponent, .. } = self else { return None };
         let exponent = u64::try_from(*exponent).ok()?;
@@ -312,23 +304,23 @@ impl Number {
         Some(if *negative { -value } else { value })
     }
 
-    /// The exact value, if it is whole and fits.
+    /// Returns the exact value, if it is an integer in range.
     pub(crate) fn to_i64(&self) -> Option<i64> {
         i64::try_from(self.to_i128()?).ok()
     }
 
-    /// The exact value, if it is whole and fits.
+    /// Returns the exact value, if it is an integer in range.
     pub(crate) fn to_usize(&self) -> Option<usize> {
         usize::try_from(self.to_i128()?).ok()
     }
 
-    /// The nearest 64-bit float.
+    /// Returns the nearest `f64`.
     pub(crate) fn to_f64(&self) -> f64 {
         match self {
             Infinite { negative: true } => f64::NEG_INFINITY,
             Infinite { negative: false } => f64::INFINITY,
             Finite { mantissa, exponent, negative, .. } => {
-                // Decimal text is read with correct rounding, so it is the shortest way to a right answer.
+                // Go through decimal text, because parsing it rounds correctly.
                 let (digits, point) = decimal(mantissa, *exponent);
                 let sign = if *negative { "-" } else { "" };
                 let power = point - i64::try_from(digits.len()).unwrap_or(0);
@@ -337,7 +329,7 @@ impl Number {
         }
     }
 
-    /// The magnitude as a big integer, if the number is whole.
+    /// Returns the absolute value as a big integer, if the number is an integer.
     pub(crate) fn to_magnitude(&self) -> Option<BigUint> {
         match self {
             Finite { mantissa, exponent, .. } if *exponent >= 0 => {
@@ -347,8 +339,8 @@ impl Number {
         }
     }
 
-    /// The fewest digits that read back as this number, and where the point stands among them:
-    /// `(digits, 1)` for 3.14 is `("314", 1)`.
+    /// Returns the shortest digits that round-trip, and the position of the decimal point:
+    /// `("314", 1)` for 3.14.
     pub(crate) fn shortest(&self) -> (String, i64) {
         match self {
             Finite { mantissa, exponent, precision, .. } if mantissa.bits() > 0 => {
@@ -358,7 +350,7 @@ impl Number {
         }
     }
 
-    /// The digits of the exact decimal value and where the point stands among them.
+    /// Returns the exact decimal digits and the position of the decimal point.
     pub(crate) fn exact(&self) -> (String, i64) {
         match self {
             Finite { mantissa, exponent, .. } => decimal(mantissa, *exponent),
@@ -366,7 +358,7 @@ impl Number {
         }
     }
 
-    /// What printing it costs, in units of an ordinary number.
+    /// Returns the cost of printing the number, relative to an ordinary one.
     pub(crate) fn weight(&self) -> usize {
         match self {
             Finite { exponent, .. } => {
@@ -376,7 +368,7 @@ impl Number {
         }
     }
 
-    /// Whether a minus sign is printed, also for minus zero.
+    /// Returns whether the sign bit is set, including for negative zero.
     pub(crate) fn has_sign(&self) -> bool {
         match self {
             Finite { negative, .. } | Infinite { negative } => *negative,
@@ -433,7 +425,7 @@ impl Ord for Number {
 }
 
 impl std::fmt::Display for Number {
-    /// Plain decimal notation without an exponent, as HCL writes numbers into strings.
+    /// Writes decimal notation without an exponent, as HCL does when converting to a string.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.has_sign() {
             f.write_str("-")?;

@@ -1,29 +1,25 @@
-//! ◆ Types of values, their names in errors, and the type that several have in common.
+//! HCL types, their names in errors, and type unification. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The type of a value or the type that a value must have. `Any` is the type of an untyped null and, as a demand,
-/// lets everything through.
+/// The type of a value, or a type constraint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Type {
-    /// Nothing is known or demanded.
+    /// The type of an untyped null. As a constraint, accepts every value.
     Any,
-    /// Text.
     String,
-    /// A number of any size.
     Number,
-    /// True or false.
     Bool,
     /// A sequence whose elements have one type.
     List(Rc<Type>),
-    /// Distinct elements of one type, in the order of their values.
+    /// Sorted, distinct elements of one type.
     Set(Rc<Type>),
-    /// Names to values of one type.
+    /// String keys with values of one type.
     Map(Rc<Type>),
-    /// A sequence in which each place has its own type.
+    /// A sequence with a separate type for each element.
     Tuple(Rc<Vec<Type>>),
-    /// Names to values, each name with its own type.
+    /// Named attributes, each with its own type.
     Object(Rc<BTreeMap<Rc<str>, Type>>),
 }
 
@@ -38,7 +34,7 @@ impl Type {
         Self::Map(Rc::new(Self::String))
     }
 
-    /// How errors call it: `list of string`, `object`.
+    /// Returns the name used in errors, such as `list of string`.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Any => "dynamic".to_owned(),
@@ -54,8 +50,8 @@ impl Type {
     }
 }
 
-/// The type that values of all these types can be converted to, if there is one: `string` for a number and a string,
-/// a list for tuples, a map for objects of different shape.
+/// Returns a type to which all `types` convert, if one exists: `string` for a number and a string,
+/// a list for tuples of different length, a map for objects with different keys.
 pub(crate) fn unify<'a>(types: impl IntoIterator<Item = &'a Type>) -> Option<Type> {
     let mut types = types.into_iter();
     let mut common = types.next()?.clone();

@@ -1,14 +1,16 @@
-//! ◆ Access control: policies say what may be done, tokens and roles say who may.
+//! Access control. Policies grant capabilities, and tokens and roles link to policies.
 //!
 //! ```text
-//! secret ──▶ token ──▶ policies ──▶ Access ──check(Right)──▶ yes, or why not
+//! secret ──▶ token ──▶ policies ──▶ Acl ──check(Permission)──▶ allowed, or the missing permission
 //!              └──▶ roles ──▶ policies
 //! ```
 //!
-//! - [`rules`]: the words of a policy, and what the short ones stand for.
-//! - [`access`]: the decision. Nothing else decides whether somebody may do something.
+//! - [`rules`]: the policy language and the expansion of its shorthands.
+//! - [`access`]: the only place where authorization is decided.
 //!
-//! The JSON is Nomad's, as that of every noun is.
+//! All types serialize to Nomad's JSON.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub mod access;
 pub mod rules;
@@ -23,21 +25,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{Index, Timestamp, go_json, time};
 
-/// The policy that holds for whoever shows no token.
+/// Name of the policy that applies to requests without a token.
 pub const ANONYMOUS: &str = "anonymous";
 
-/// What only the holder of a token knows. It is never printed, and how long it takes to compare tells nothing of it.
+/// A token's secret. Hidden from `Debug` output and compared in constant time.
 #[derive(Clone, Default, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(Arc<str>);
 
 impl Secret {
-    /// The text, for whoever may see it.
+    /// Returns the secret in plaintext.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 
-    /// Whether it is `text`.
+    /// Compares the secret with `text` in constant time.
     pub fn is(&self, text: &str) -> bool {
         let (own, other) = (self.0.as_bytes(), text.as_bytes());
         let differing = own.iter().zip(other).fold(0, |bits, (a, b)| black_box(bits | (a ^ b)));
@@ -63,48 +65,48 @@ impl From<String> for Secret {
     }
 }
 
-/// A policy.
+/// An ACL policy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclPolicy {
-    /// Its name.
+    /// Policy name.
     pub name: String,
-    /// What it is for.
+    /// Free-form description.
     pub description: String,
-    /// As somebody wrote it.
+    /// The rules as submitted.
     #[serde(rename = "Rules")]
     pub source: String,
-    /// What that says.
+    /// The parsed rules.
     #[serde(rename = "RulesJSON")]
     pub rules: Rules,
-    /// The tasks that have it without a token of their own.
+    /// The workloads to which the policy is attached.
     #[serde(rename = "JobACL")]
     pub job_acl: Option<JobAcl>,
-    /// Tells contents apart.
+    /// Content hash.
     pub hash: String,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
-/// Tasks, by where they belong; what is empty stands for all.
+/// Selects the workloads that a policy is attached to. An empty job, group or task matches all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct JobAcl {
-    /// Their namespace.
+    /// Namespace of the job.
     pub namespace: String,
-    /// Their job.
+    /// ID of the job.
     #[serde(rename = "JobID")]
     pub job_id: String,
-    /// Their group.
+    /// Group name.
     pub group: String,
-    /// The task.
+    /// Task name.
     pub task: String,
 }
 
 impl JobAcl {
-    /// Whether a task is meant.
+    /// Whether the selector matches this task.
     pub fn has(&self, namespace: &str, [job, group, task]: [&str; 3]) -> bool {
         let is = |meant: &str, name| meant.is_empty() || meant == name;
         self.namespace == namespace
@@ -114,99 +116,99 @@ impl JobAcl {
     }
 }
 
-/// Policies under one name.
+/// A named set of policies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclRole {
-    /// Its id.
+    /// UUID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its name.
+    /// Role name.
     pub name: String,
-    /// What it is for.
+    /// Free-form description.
     pub description: String,
     /// The policies.
     pub policies: Vec<PolicyLink>,
-    /// Tells contents apart.
+    /// Content hash.
     pub hash: String,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
-/// A policy that something has.
+/// A reference to a policy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PolicyLink {
-    /// Its name.
+    /// Policy name.
     pub name: String,
 }
 
-/// A role that something has.
+/// A reference to a role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RoleLink {
-    /// Its id.
+    /// Role ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its name.
+    /// Role name.
     pub name: String,
 }
 
-/// What a token is good for.
+/// Type of an ACL token.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TokenType {
-    /// What its policies and roles allow.
+    /// Limited to its policies and roles.
     #[default]
     Client,
-    /// Everything.
+    /// Unrestricted.
     Management,
 }
 
-/// A token: who knows its secret may do what it allows.
+/// An ACL token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AclToken {
-    /// What it is called without telling its secret.
+    /// Public identifier of the token.
     #[serde(rename = "AccessorID")]
     pub accessor_id: String,
-    /// The secret.
+    /// The bearer secret.
     #[serde(rename = "SecretID")]
     pub secret_id: Secret,
-    /// What it is for.
+    /// Human-readable name.
     pub name: String,
-    /// What it is good for.
+    /// Token type.
     #[serde(rename = "Type")]
     pub kind: TokenType,
-    /// Its policies; one that is not there may be made later.
+    /// Policy names. A policy need not exist yet.
     #[serde(with = "go_json")]
     pub policies: Vec<String>,
-    /// Its roles.
+    /// Linked roles.
     #[serde(with = "go_json")]
     pub roles: Vec<RoleLink>,
-    /// Whether other regions know it.
+    /// Whether the token is replicated to other regions.
     pub global: bool,
-    /// Tells contents apart.
+    /// Content hash.
     pub hash: Option<String>,
-    /// When it was made.
+    /// Creation time.
     #[serde(with = "time::rfc3339")]
     pub create_time: Timestamp,
-    /// When it ends, if it does.
+    /// Expiry time, or "never".
     #[serde(with = "time::rfc3339_or_null")]
     pub expiration_time: Timestamp,
-    /// How long it was made for, as Go writes durations.
+    /// Requested lifetime, in Go's duration syntax.
     #[serde(rename = "ExpirationTTL")]
     pub expiration_ttl: String,
-    /// When it was made.
+    /// Raft index at creation.
     pub create_index: Index,
-    /// When it last changed.
+    /// Raft index of the last change.
     pub modify_index: Index,
 }
 
 impl AclToken {
-    /// Whether it has ended.
+    /// Whether the token has expired.
     pub fn is_over(&self, now: Timestamp) -> bool {
         !self.expiration_time.is_never() && self.expiration_time <= now
     }

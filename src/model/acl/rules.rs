@@ -1,10 +1,11 @@
-//! ◆ The words of a policy, and what the short ones stand for.
+//! The policy language: capabilities, rules and the expansion of `policy` shorthands.
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 
 use crate::go_json;
 
-/// An enum whose variants are words of the language.
+/// Defines an enum whose variants are keywords of the policy language.
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $word:literal,)* }) => {
         $(#[$doc])*
@@ -12,15 +13,15 @@ macro_rules! words {
         pub enum $name { $(#[serde(rename = $word)] $variant,)* }
 
         impl $name {
-            /// All of them.
+            /// All variants.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// As it is written.
+            /// Returns the keyword.
             pub fn word(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
 
-            /// The one that is written so.
+            /// Parses a keyword.
             pub fn named(word: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|one| one.word() == word)
             }
@@ -29,7 +30,7 @@ macro_rules! words {
 }
 
 words! {
-    /// What may be done in a namespace.
+    /// A namespace capability.
     Capability {
         Deny = "deny",
         ListJobs = "list-jobs",
@@ -80,7 +81,7 @@ words! {
 }
 
 words! {
-    /// What may be done with variables.
+    /// A variable capability.
     VariableCapability {
         Deny = "deny",
         List = "list",
@@ -91,7 +92,7 @@ words! {
 }
 
 words! {
-    /// What may be done with a node pool.
+    /// A node pool capability.
     NodePoolCapability {
         Deny = "deny",
         Read = "read",
@@ -101,7 +102,7 @@ words! {
 }
 
 words! {
-    /// What may be done with a volume of a host.
+    /// A host volume capability.
     HostVolumeCapability {
         Deny = "deny",
         MountReadonly = "mount-readonly",
@@ -110,7 +111,7 @@ words! {
 }
 
 words! {
-    /// What may be done with the servers.
+    /// An operator capability.
     OperatorCapability {
         Deny = "deny",
         LicenseRead = "license-read",
@@ -122,7 +123,8 @@ words! {
 }
 
 words! {
-    /// How much may be done with something that has no names: nodes, the agent. The later includes the earlier.
+    /// Access level for resources without names, such as nodes or agents. Each level includes the
+    /// lower ones.
     Level {
         Deny = "deny",
         List = "list",
@@ -131,7 +133,7 @@ words! {
     }
 }
 
-/// The short words for namespaces. Nomad: `scale` holds something that `read` does not.
+/// Expands a namespace `policy` shorthand. As in Nomad, `scale` is not a subset of `read`.
 pub fn namespace_policy(word: &str) -> Option<Vec<Capability>> {
     use Capability::{
         AllocExec, AllocLifecycle, CsiListVolume, CsiMountVolume, CsiReadVolume, CsiWriteVolume,
@@ -180,7 +182,7 @@ pub fn namespace_policy(word: &str) -> Option<Vec<Capability>> {
     })
 }
 
-/// The same for node pools.
+/// Expands a node pool `policy` shorthand.
 pub fn node_pool_policy(word: &str) -> Option<Vec<NodePoolCapability>> {
     use NodePoolCapability::{Delete, Deny, Read, Write};
     Some(match word {
@@ -191,7 +193,7 @@ pub fn node_pool_policy(word: &str) -> Option<Vec<NodePoolCapability>> {
     })
 }
 
-/// The same for volumes of hosts.
+/// Expands a host volume `policy` shorthand.
 pub fn host_volume_policy(word: &str) -> Option<Vec<HostVolumeCapability>> {
     use HostVolumeCapability::{Deny, MountReadonly, MountReadwrite};
     Some(match word {
@@ -202,7 +204,7 @@ pub fn host_volume_policy(word: &str) -> Option<Vec<HostVolumeCapability>> {
     })
 }
 
-/// The same for the servers.
+/// Expands an operator `policy` shorthand.
 pub fn operator_policy(word: &str) -> Option<Vec<OperatorCapability>> {
     use OperatorCapability::{
         Deny, KeyringDelete, KeyringRead, KeyringRotate, LicenseRead, SnapshotSave,
@@ -215,7 +217,7 @@ pub fn operator_policy(word: &str) -> Option<Vec<OperatorCapability>> {
     })
 }
 
-/// What goes with a capability without being named.
+/// Returns the capabilities that `capability` implies.
 pub fn implied(capability: Capability) -> &'static [Capability] {
     use Capability::{
         HostVolumeCreate, HostVolumeDelete, HostVolumeRead, HostVolumeRegister, HostVolumeWrite,
@@ -231,93 +233,93 @@ pub fn implied(capability: Capability) -> &'static [Capability] {
     }
 }
 
-/// What a policy says. Names may hold `*`; what nobody speaks of is not allowed.
+/// The parsed rules of a policy. Names may contain `*`. Anything not granted is denied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rules {
-    /// Of namespaces.
+    /// Namespace rules.
     #[serde(with = "go_json")]
     pub namespaces: Vec<NamespaceRule>,
-    /// Of node pools.
+    /// Node pool rules.
     #[serde(with = "go_json")]
     pub node_pools: Vec<Rule<NodePoolCapability>>,
-    /// Of volumes of hosts.
+    /// Host volume rules.
     #[serde(with = "go_json")]
     pub host_volumes: Vec<Rule<HostVolumeCapability>>,
-    /// Of the agents.
+    /// Agent rule.
     pub agent: Option<LevelRule>,
-    /// Of the nodes.
+    /// Node rule.
     pub node: Option<LevelRule>,
-    /// Of the servers.
+    /// Operator rule.
     pub operator: Option<OperatorRule>,
-    /// Of quotas.
+    /// Quota rule.
     pub quota: Option<LevelRule>,
-    /// Of CSI plugins.
+    /// CSI plugin rule.
     pub plugin: Option<LevelRule>,
 }
 
-/// What may be done in namespaces.
+/// A policy's `namespace` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NamespaceRule {
-    /// Which.
+    /// Namespace name or pattern.
     pub name: String,
-    /// The short word, if one was written.
+    /// The `policy` shorthand, or empty.
     pub policy: String,
-    /// All that it stands for, and what was written out.
+    /// The expanded shorthand plus the explicit capabilities.
     #[serde(with = "go_json")]
     pub capabilities: Vec<Capability>,
-    /// What may be done with the variables there.
+    /// Variable rules within the namespace.
     pub variables: Option<VariablesRule>,
 }
 
-/// What may be done with variables.
+/// A namespace rule's `variables` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VariablesRule {
-    /// By path.
+    /// Rules by path.
     #[serde(with = "go_json")]
     pub paths: Vec<PathRule>,
 }
 
-/// What may be done with the variables at paths.
+/// A `path` block of a variables rule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PathRule {
-    /// Which.
+    /// Path or pattern.
     pub path_spec: String,
-    /// What.
+    /// Granted capabilities.
     #[serde(with = "go_json")]
     pub capabilities: Vec<VariableCapability>,
 }
 
-/// What may be done with things of a name.
+/// A rule for a named resource, such as a node pool or a host volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Rule<C> {
-    /// Which.
+    /// Resource name or pattern.
     pub name: String,
-    /// The short word, if one was written.
+    /// The `policy` shorthand, or empty.
     pub policy: String,
-    /// All that it stands for, and what was written out.
+    /// The expanded shorthand plus the explicit capabilities.
     pub capabilities: Vec<C>,
 }
 
-/// How much may be done.
+/// A rule that grants an access level.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LevelRule {
-    /// So much.
+    /// The granted level.
     pub policy: Level,
 }
 
-/// What may be done with the servers.
+/// A policy's `operator` block.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct OperatorRule {
-    /// The short word, if one was written: how much may be done with their settings.
+    /// The `policy` shorthand, or empty. Also the access level for cluster settings.
     pub policy: String,
-    /// All that it stands for, and what was written out.
+    /// The expanded shorthand plus the explicit capabilities.
     #[serde(with = "go_json")]
     pub capabilities: Vec<OperatorCapability>,
 }

@@ -1,5 +1,7 @@
-//! ◇ Bringing the tasks' questions about names to this agent, once it is sure that they arrive: a firewall may drop what
-//! the machine itself is asked, as ufw does. So the agent asks itself first, from within a task's namespace.
+//! Redirects tasks' DNS queries to this agent, after verifying that they arrive.
+//!
+//! A host firewall such as ufw may drop incoming packets, so the agent first queries itself from
+//! inside a task's namespace.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Weak;
@@ -12,37 +14,37 @@ use super::{Actor, Request, log};
 use crate::error::NetworkError;
 use crate::{dns, netns};
 
-/// The header of a DNS packet that asks nothing. Whoever speaks DNS answers it, with an error.
+/// A DNS header with no question. Any DNS server responds to it with an error.
 const NOTHING: [u8; 12] = [0; 12];
-/// How long an answer to each try may take. Mostly it takes less than the first.
+/// Timeout of each attempt. The first one usually succeeds.
 const WAITS_MS: [u64; 4] = [20, 100, 400, 1500];
-/// When to tell the owner again that has a full mailbox.
+/// Retry interval when the actor's mailbox is full.
 const BUSY: Duration = Duration::from_millis(50);
 
-/// Whether tasks reach the agent's DNS.
+/// Whether tasks can reach the agent's DNS server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Dns {
-    /// Nobody has tried.
+    /// Not probed yet.
     #[default]
     Untried,
-    /// The agent answers them.
+    /// Queries go to the agent.
     Reached,
-    /// Something is in the way; a resolver of the host's answers them.
+    /// A firewall drops the queries, so they go to a host resolver.
     Blocked,
 }
 
-/// Whether somebody is finding out.
+/// State of the DNS probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Try {
     #[default]
     None,
     UnderWay,
-    /// Something changed meanwhile, so what is found may be out of date.
+    /// The ruleset changed during the probe, so its result may be stale.
     Outdated,
 }
 
 impl Actor {
-    /// Begins to find out whether a question of a task is answered. What is found comes as [`Request::DnsTried`].
+    /// Starts a DNS probe. The result arrives as [`Request::DnsProbed`].
     pub(super) fn try_dns(&mut self) {
         if self.dns_try != Try::None {
             self.dns_try = Try::Outdated;
@@ -54,9 +56,10 @@ impl Actor {
         if self.dns == Dns::Untried
             && let Err(error) = self.lead_dns(&[port])
         {
-            // Before Linux 5.12 no table ends with its owner; one that stays would lead to nobody.
+            // Socket-owned tables need Linux 5.12. A persistent table would keep redirecting after
+            // the agent exits.
             let error = error::chain(&error);
-            tracing::warn!(%error, "tasks do not find services by their names");
+            tracing::warn!(%error, "failed to redirect task DNS to the agent; service names will not resolve");
             self.config.dns_port = None;
             return;
         }
@@ -73,19 +76,19 @@ impl Actor {
         let (Ok(socket), Some(tasks)) = (socket, &self.watching) else { return };
         self.dns_try = Try::UnderWay;
         let (owner, stop) = (Weak::clone(&self.mailbox), tasks.stop_token());
-        tasks.spawn("try dns", async move {
+        tasks.spawn("dns probe", async move {
             let tried = async {
                 let is_answered = is_answered(&socket).await;
                 while is_full(&owner, Request::DnsTried(is_answered)) {
                     tokio::time::sleep(BUSY).await;
                 }
             };
-            // It may be given up: the next agent makes a try of its own.
+            // Cancel-safe: the next agent runs its own probe.
             stop.run_until_cancelled(tried).await.unwrap_or_default();
         });
     }
 
-    /// Leads the tasks' questions where they are answered.
+    /// Redirects tasks' queries according to the probe's result.
     pub(super) fn dns_tried(&mut self, is_answered: bool) {
         if std::mem::take(&mut self.dns_try) == Try::Outdated && !is_answered {
             self.try_dns();
@@ -102,11 +105,12 @@ impl Actor {
             }
         };
         led.unwrap_or_else(|error| log(&error));
-        // Who asks again and again from one port would go on asking whom it asked first.
+        // A client that reuses its source port would otherwise stay pinned to the previous
+        // resolver.
         self.redirected.note(std::iter::once(dns::PORT), clock::monotonic());
     }
 
-    /// Leads what tasks ask at these ports of their gateway to the agent, for as long as there is one.
+    /// Redirects these gateway ports to the agent's DNS server for as long as the agent runs.
     fn lead_dns(&mut self, ports: &[u16]) -> Result<(), NetworkError> {
         let Some(own) = self.config.dns_port else { return Ok(()) };
         let gateway = self.config.settings.subnet_v4.gateway();
@@ -119,7 +123,7 @@ impl Actor {
     }
 }
 
-/// Tells the owner, if there still is one. Returns whether it has no room for more.
+/// Sends `request` to the actor if it is still running. Returns `true` if its mailbox is full.
 fn is_full(owner: &Weak<SyncSender<Request>>, request: Request) -> bool {
     let told = owner.upgrade().map(|owner| owner.try_send(request));
     matches!(told, Some(Err(TrySendError::Full(_))))

@@ -1,10 +1,12 @@
-//! ◇ The one owner of the node's network: a thread of its own with its own netlink sockets, so that everything it does
-//! happens in one network namespace and in one order. It is asleep unless somebody asks or nftables says that
-//! another program changed something.
+//! The actor that owns the node's network.
 //!
-//! Setup makes, in this order, and undoes in the reverse order when a step fails: the sockets that hold the ports, the
-//! namespace, the link pair, addresses and routes, the elements of the port maps. Teardown goes the same way back, does not
-//! stop at a failure, and needs no setup to have been there.
+//! It runs on a dedicated thread with its own netlink sockets, so all operations happen in one
+//! network namespace and in sequence. It sleeps until it receives a request or an nftables
+//! notification, or a scheduled retry is due.
+//!
+//! Setup creates the port reservations, the namespace, the veth pair, the addresses and routes, and
+//! the map elements, in that order, and rolls back if a step fails. Teardown runs in reverse,
+//! continues after failures, and is safe without a prior setup.
 
 mod dns;
 mod reconcile;
@@ -38,17 +40,18 @@ use super::sysctl::{self, Sysctls};
 use super::types::{NetworkPlan, NetworkRequest, Published};
 use super::{NetworkConfig, NetworkStatus, netns};
 
-/// The link inside a namespace. Nomad: the same name.
+/// Interface name inside a namespace, as in Nomad.
 pub(crate) const INTERFACE: &str = "eth0";
 
-/// How long the kernel may take to remove the links of a namespace that is gone, before we do it.
+/// Time allowed for the kernel to remove a deleted namespace's links before they are deleted
+/// explicitly.
 const LINGER: Duration = Duration::from_secs(1);
-/// How long the sockets of a port may take to close.
+/// Time allowed for a port's sockets to close.
 const CLOSE: Duration = Duration::from_secs(2);
 
 type Reply<T> = oneshot::Sender<Result<T, NetworkError>>;
 
-/// What the owner can be asked.
+/// A message to the actor.
 #[derive(Debug)]
 pub(crate) enum Request {
     SetUp(Box<NetworkRequest>, Reply<NetworkStatus>),
@@ -56,18 +59,18 @@ pub(crate) enum Request {
     TearDown(String, Reply<()>),
     RemoveAll(Reply<()>),
     Changed(Foreign),
-    /// Whether what a task asked the agent's DNS was answered.
+    /// Result of a DNS probe: whether the agent responded to a query from a task's namespace.
     DnsTried(bool),
     Close(oneshot::Sender<()>),
 }
 
-/// An allocation whose network is up.
+/// An allocation whose network is set up.
 #[derive(Debug)]
 struct Alloc {
     plan: NetworkPlan,
-    /// The tasks that keep its ports' sockets.
+    /// Tokio tasks that own its reserved ports.
     ports: Option<Tasks>,
-    /// Whether this agent made it, and did not find it.
+    /// Created by this agent, not recovered.
     is_new: bool,
 }
 
@@ -76,27 +79,29 @@ pub(crate) struct Actor {
     config: NetworkConfig,
     runtime: Handle,
     stop: Stop,
-    /// To ourselves, for the watcher; weak, so that the last handle's end is seen.
+    /// The actor's own mailbox, for background tasks. Weak, so that dropping the last handle stops
+    /// the actor.
     mailbox: Weak<SyncSender<Request>>,
     links: Links,
-    /// The bridge as it was last seen in order.
+    /// The bridge as last verified.
     bridge: Option<Link>,
-    /// The bridge and the table are ours to change.
+    /// Lock on the bridge and the table.
     claim: Option<Claim>,
     nat: Nat,
     sysctls: Sysctls,
     leases: Leases,
     allocs: BTreeMap<String, Alloc>,
     with_v6: bool,
-    /// Whether the table is in force and watched.
+    /// Background tasks that watch the table. `Some` while the table is installed.
     watching: Option<Tasks>,
     reach: watch::Sender<Reach>,
-    /// Links that the kernel should have removed by a certain time, the earliest first.
+    /// Links that the kernel should remove, with their deadlines, earliest first.
     lingering: Vec<(Instant, String)>,
-    /// Ports that another program has, each alone in a plan, and when they are tried again.
+    /// Ports that another process has bound, one plan per port. They are retried at
+    /// `reserve_retry_at`.
     unheld: Vec<NetworkPlan>,
     hold_at: Option<Instant>,
-    /// A probe under way, and the time of the last one.
+    /// The forwarding probe in progress.
     probe: Option<Probe>,
     redirected: Redirected,
     probed_at: Option<Instant>,
@@ -126,11 +131,11 @@ impl Actor {
             runtime,
             stop,
             mailbox,
-            links: Links::open().map_err(failed("open rtnetlink"))?,
+            links: Links::open().map_err(failed("open an rtnetlink socket"))?,
             bridge: None,
             claim: None,
-            nat: Nat::open(rules::table_name(&config.bridge)).map_err(failed("open nfnetlink"))?,
-            sysctls: Sysctls::open(file).map_err(failed("read the list of changed settings"))?,
+            nat: Nat::open(rules::table_name(&config.bridge)).map_err(failed("open an nfnetlink socket"))?,
+            sysctls: Sysctls::open(file).map_err(failed("read the record of changed sysctls"))?,
             allocs: BTreeMap::new(),
             with_v6,
             watching: None,
@@ -147,7 +152,7 @@ impl Actor {
         })
     }
 
-    /// Serves until told to close or until nobody can ask any more.
+    /// Handles requests until it is closed or all handles are dropped.
     pub(crate) fn run(mut self, requests: &Receiver<Request>) {
         let runtime = self.runtime.clone();
         let mut closed = None;
@@ -178,17 +183,17 @@ impl Actor {
             tasks.chain(self.watching).map(|tasks| async move { tasks.shutdown(CLOSE).await });
         drop(runtime.block_on(futures::future::join_all(all)));
         self.redirected.finish();
-        // Whoever opens the room next must find it free.
+        // Release the lock before replying, so that the next `open` can acquire it.
         drop(self.claim);
-        // With this connection ends the table that leads tasks to an agent.
+        // Closing this socket deletes the DNS table.
         drop(self.nat);
         if let Some(reply) = closed {
-            // Whoever asked may have gone.
+            // The caller may have been cancelled.
             reply.send(()).unwrap_or_default();
         }
     }
 
-    /// When something is to be done without being asked; mostly never.
+    /// Returns the time of the next scheduled work. `None` when idle.
     fn next_due(&self) -> Option<Instant> {
         let link = self.lingering.first().map(|(due, _)| *due);
         let probe = self.probe.as_ref().map(Probe::due);
@@ -201,7 +206,8 @@ impl Actor {
                 let status = self.set_up(&request);
                 let bridged = status.as_ref().is_ok_and(|status| status.address.is_some());
                 if let Err(left) = reply.send(status) {
-                    // Nobody will ever use or tear down what was just made. What was there before has tasks in it.
+                    // The caller was cancelled, so nothing will use or tear down a new network. A
+                    // network that already existed has tasks in it.
                     if let Some(status) = left.ok().filter(|status| status.is_new) {
                         self.tear_down(&status.plan.alloc_id).unwrap_or_else(|error| log(&error));
                     }
@@ -245,7 +251,8 @@ impl Actor {
 fn bridge(config: &NetworkConfig) -> Bridge<'_> {
     Bridge { name: &config.bridge, settings: &config.settings, mtu: config.mtu }
 }
-/// Stricter than the kernel: the name also becomes a part of paths below `/proc/sys` and of advice to operators.
+/// Stricter than the kernel, because the name also appears in `/proc/sys` paths and in suggested
+/// commands.
 fn is_link_name(name: &str) -> bool {
     (1..=15).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))

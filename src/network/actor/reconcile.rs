@@ -1,4 +1,4 @@
-//! ◇ Keeping the bridge and the one table as they should be.
+//! Reconciles the bridge and the nftables table with the desired state.
 
 use std::path::PathBuf;
 use std::sync::Weak;
@@ -17,11 +17,11 @@ use crate::rules::{self, Element, Family, Reach, TableInput};
 use crate::types::{Attachment, NetworkPlan, PlannedPort, Protocol};
 use crate::{dns, etc_files, iptables, netns, watcher};
 
-/// Setups within this time of a probe do without one of their own.
+/// Minimum time between forwarding probes triggered by setups.
 const PROBE_AGAIN: Duration = Duration::from_secs(1);
 
 impl Actor {
-    /// The bridge, with the table in force and watched.
+    /// Ensures that the bridge exists and that the table is installed and watched.
     pub(super) fn ensure_bridge(&mut self) -> Result<Link, NetworkError> {
         self.claim_bridge()?;
         let Self { config, links, sysctls, .. } = self;
@@ -44,19 +44,20 @@ impl Actor {
         Ok(link)
     }
 
-    /// Somebody deleted the bridge: what hung on it hangs on the new one.
+    /// Attaches all veth links to a bridge that was recreated after an external deletion.
     fn join_all(&mut self, bridge: &Link) {
-        tracing::warn!(bridge = %self.config.bridge, "the bridge was deleted and is made again");
+        tracing::warn!(bridge = %self.config.bridge, "the bridge was deleted by another program and has been recreated");
         for alloc in self.allocs.values() {
             let Attachment::Bridge { veth, .. } = &alloc.plan.attachment else { continue };
             let joined = self.links.join(veth, bridge.index);
             if let Err(error) = joined.and_then(|()| self.links.hairpin(veth)) {
-                tracing::warn!(%error, veth, "a task is cut off until it starts again");
+                tracing::warn!(%error, veth, "failed to reattach a link to the bridge; its tasks have no network until \
+                 they restart");
             }
         }
     }
 
-    /// Makes the table what the plans in force, and `one_more`, say.
+    /// Rebuilds the table from all active plans plus `pending`.
     pub(super) fn replace_table(
         &mut self,
         one_more: Option<&NetworkPlan>,
@@ -77,7 +78,7 @@ impl Actor {
         })
     }
 
-    /// Who answers the tasks' questions about names while no agent does.
+    /// Returns the elements that redirect task DNS to a host resolver while no agent is running.
     fn resolver(&self) -> Option<[Element; 2]> {
         let read = |path: &PathBuf| std::fs::read_to_string(path).unwrap_or_default();
         let texts: Vec<String> = self.config.resolv_confs.iter().map(read).collect();
@@ -86,11 +87,11 @@ impl Actor {
         Some(dns::redirect((gateway, dns::PORT), (resolver, dns::PORT)))
     }
 
-    /// Becomes the owner of the bridge, unless it is already.
+    /// Locks the bridge, unless this actor already holds the lock.
     pub(super) fn claim_bridge(&mut self) -> Result<(), NetworkError> {
         let name = &self.config.bridge;
         if self.claim.is_none() {
-            let failed = |source| NetworkError::Open { action: "claim the bridge", source };
+            let failed = |source| NetworkError::Open { action: "lock the bridge", source };
             match bridge_lock::claim(name).map_err(failed)? {
                 Claim::Theirs { pid } => {
                     return Err(NetworkError::Owned { name: name.clone(), pid });
@@ -101,7 +102,7 @@ impl Actor {
         Ok(())
     }
 
-    /// Notes that datagrams to the ports of `plan` go another way from now on.
+    /// Schedules a conntrack flush for the UDP ports of `plan`.
     pub(super) fn note_redirected(&mut self, plan: &NetworkPlan) {
         if plan.address().is_some() {
             let udp = |port: &&PlannedPort| port.protocols.each().contains(&Protocol::Udp);
@@ -116,7 +117,7 @@ impl Actor {
         }
         if foreign.ours {
             let table = rules::table_name(&self.config.bridge);
-            tracing::warn!(%table, "another program changed our nftables table; it is put back");
+            tracing::warn!(%table, "another program changed stead's nftables table; restoring it");
             self.replace_table(None).unwrap_or_else(|error| log(&error));
         }
         if foreign.any {
@@ -125,7 +126,7 @@ impl Actor {
         }
     }
 
-    /// Not every setup needs a probe of its own when many come together.
+    /// Probes forwarding unless a probe was sent recently, so that a burst of setups shares one.
     pub(super) fn probe_sometimes(&mut self) {
         let recent = |at: Instant| clock::monotonic().saturating_duration_since(at) < PROBE_AGAIN;
         if !self.probed_at.is_some_and(recent) {
@@ -133,7 +134,7 @@ impl Actor {
         }
     }
 
-    /// Begins to find out whether packets are forwarded. What is found is seen by [`Self::look_at_probe`].
+    /// Starts a forwarding probe. [`Self::poll_probe`] collects the result.
     pub(super) fn probe_reach(&mut self) {
         self.probe_family(Family::V4);
     }
@@ -147,11 +148,11 @@ impl Actor {
         self.probed_at = Some(now);
         match sent {
             Ok(probe) => self.probe = Some(probe),
-            Err(error) => tracing::debug!(%error, "network: forwarding could not be probed"),
+            Err(error) => tracing::debug!(%error, "network: failed to probe forwarding"),
         }
     }
 
-    /// Looks how far the probe came, and changes the table when that says something new.
+    /// Polls the probe if it is due, and updates the table if the forwarding mode changed.
     pub(super) fn look_at_probe(&mut self, now: Instant) {
         let Some(probe) = self.probe.as_mut().filter(|probe| probe.due() <= now) else { return };
         let (family, look) = (probe.family, probe.look(&mut self.nat));
@@ -159,7 +160,8 @@ impl Actor {
             return;
         }
         self.probe = None;
-        // Docker lets others through where it is asked to. What still drops is somebody's will, and not ours to change.
+        // Use Docker's chain for third-party rules. Any drop that remains is the operator's policy
+        // and is left alone.
         if look == Look::Dropped && iptables::admit(&self.config.bridge) {
             self.probe_reach();
             return;
@@ -177,7 +179,7 @@ impl Actor {
             return;
         }
         match found {
-            Reach::Forwarded => tracing::info!("network: packets are forwarded again"),
+            Reach::Forwarded => tracing::info!("network: packet forwarding works again"),
             Reach::ForwardedV4 => {
                 tracing::warn!("network: for IPv6, {}", forward_probe::advice(&self.config.bridge));
             }

@@ -1,4 +1,4 @@
-//! ◇ Taking over from an agent that ended.
+//! Recovers the networks created by a previous agent, and keeps port reservations current.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -13,11 +13,12 @@ use crate::port_reservation::{self, Held};
 use crate::types::{Attachment, NetworkPlan, Published};
 use crate::{Restored, netns, rules};
 
-/// How often a port that another program has is tried: the kernel tells nobody when it is free.
+/// Retry interval for a port that another process has bound. The kernel has no notification for a
+/// freed port.
 const HOLD_AGAIN: Duration = Duration::from_secs(2);
 
 impl Actor {
-    /// Takes over what an earlier agent made for `plans`, and removes what nobody wants.
+    /// Recovers the networks in `plans` and removes orphaned namespaces and links.
     pub(crate) fn restore(&mut self, plans: Vec<NetworkPlan>) -> Result<Restored, NetworkError> {
         let mut restored = Restored::default();
         let links =
@@ -34,12 +35,12 @@ impl Actor {
             }
         }
         let bridged = self.allocs.values().any(|alloc| alloc.plan.address().is_some());
-        // Another agent's network is no leftover.
+        // Never clean up a network that another agent owns.
         if self.may_clean() {
             self.remove_leftovers(&mut restored);
             let table = rules::table_name(&self.config.bridge);
             if !bridged && let Err(source) = self.nat.delete(&table) {
-                let action = "delete an old one";
+                let action = "delete the stale table";
                 restored.failures.push(NetworkError::Rules { table, action, source });
             }
         }
@@ -52,12 +53,13 @@ impl Actor {
         Ok(restored)
     }
 
-    /// Whether what looks like ours is ours, and can be removed.
+    /// Returns whether this agent can lock the bridge and therefore remove leftovers.
     pub(super) fn may_clean(&mut self) -> bool {
         nix::unistd::geteuid().is_root() && self.claim_bridge().is_ok()
     }
 
-    /// Whether what was made for `plan` still is. Of `links` some may be missing that came or went while they were listed.
+    /// Returns whether the namespace and link of `plan` still exist. `links` can miss entries that
+    /// changed during the dump.
     fn is_there(&mut self, plan: &NetworkPlan, links: &HashMap<String, Link>) -> bool {
         let namespace = plan.netns().is_none_or(|name| netns::open(&self.netns_path(name)).is_ok());
         match &plan.attachment {
@@ -68,7 +70,7 @@ impl Actor {
                     None => self.links.find(name).ok().flatten(),
                 };
                 let (bridge, link) = (find(&self.config.bridge), find(veth));
-                // Of a bridge that somebody deleted, another of its name knows nothing.
+                // If the bridge was deleted and recreated, the link is no longer attached to it.
                 let is_attached = |link: Link| link.master == bridge.map(|bridge| bridge.index);
                 namespace && link.is_some_and(is_attached)
             }
@@ -94,14 +96,14 @@ impl Actor {
             match self.links.delete(&name) {
                 Ok(()) => restored.removed.push(name),
                 Err(source) => {
-                    let action = "delete a left one";
+                    let action = "delete the orphaned link";
                     restored.failures.push(NetworkError::Link { name, action, source });
                 }
             }
         }
     }
 
-    /// Ports of our bridge that have our kind of name and no allocation.
+    /// Returns the bridge's `vs…` ports that belong to no allocation.
     fn unwanted_links(&mut self) -> Vec<String> {
         let links = self.links.all().unwrap_or_default();
         let bridge = links.iter().find(|link| link.name == self.config.bridge).map(|l| l.index);
@@ -118,8 +120,9 @@ impl Actor {
         found
     }
 
-    /// While no agent ran, somebody may have bound a port. The kernel still redirects what comes from elsewhere, so the allocation goes
-    /// on; it is told, and the port is held when it is free again.
+    /// Reserves the recovered allocations' ports. Another process may have bound one while no agent
+    /// was running. DNAT still redirects incoming traffic, so the allocation keeps running, the
+    /// conflict is reported and the bind is retried.
     pub(super) fn hold_again(&mut self, restored: &mut Restored) {
         let plans = self.allocs.values().flat_map(|alloc| alloc.plan.each_address());
         for plan in plans.collect::<Vec<_>>() {
@@ -130,7 +133,7 @@ impl Actor {
         }
     }
 
-    /// Holds the ports of `plan` beside those that the allocation has.
+    /// Reserves the ports of `plan` in addition to those the allocation already has.
     fn hold_more(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
         if plan.address().is_none() || plan.ports.is_empty() {
             return Ok(());
@@ -146,7 +149,7 @@ impl Actor {
         self.hold_at.get_or_insert_with(|| clock::monotonic() + HOLD_AGAIN);
     }
 
-    /// Tries again what others had, when it is time.
+    /// Retries the failed reservations if the retry is due.
     pub(super) fn hold_what_is_free(&mut self, now: Instant) {
         if self.hold_at.take_if(|due| *due <= now).is_none() {
             return;
@@ -154,7 +157,7 @@ impl Actor {
         for plan in std::mem::take(&mut self.unheld) {
             match port_reservation::bind_all(&plan, self.with_v6) {
                 Ok(held) => match self.keep_held(&plan, held) {
-                    Ok(()) => tracing::info!(alloc = %plan.alloc_id, "a port of it is held again"),
+                    Ok(()) => tracing::info!(alloc = %plan.alloc_id, "reserved a published port that was previously in use"),
                     Err(error) => log(&error),
                 },
                 Err(_) => self.hold_later(plan),
@@ -173,7 +176,8 @@ impl Actor {
         Ok(())
     }
 
-    /// Publishes ports at the node's present addresses. What goes over the earlier ones goes on. Returns those that somebody else has.
+    /// Publishes ports on the node's current addresses without interrupting existing connections.
+    /// Returns the ports that are already in use.
     pub(super) fn follow(
         &mut self,
         published: &[Published],
@@ -193,7 +197,7 @@ impl Actor {
         let replaced = self.replace_table(None);
         let each = moved.iter().flat_map(NetworkPlan::each_address);
         let hold = |plan: NetworkPlan| match self.hold_more(&plan) {
-            // It had the address before, and the socket is still there.
+            // The node had this address before, and this agent's socket is still bound.
             Err(NetworkError::PortHeld { holder, .. }) if holder.is_own() => None,
             Err(error) => {
                 let unheld = (plan.alloc_id.clone(), error);

@@ -1,4 +1,4 @@
-//! ◇ Making the network of one allocation, all or nothing.
+//! Sets up one allocation's network, and rolls back on failure.
 
 use std::io;
 use std::net::IpAddr;
@@ -14,11 +14,10 @@ use crate::port_reservation::{self, Held};
 use crate::types::{Address4, Address6, Attachment, NetworkPlan, NetworkRequest};
 use crate::{NetworkStatus, netns, plan, port_owner, proxy, rules, sysctl};
 
-/// How often a port that is taken is tried again …
+/// Number of retries when a port is in use.
 const TRIES: usize = 4;
-/// … and after how long.
 const TRY_AGAIN: Duration = Duration::from_millis(5);
-/// How often a new link is asked whether it passes packets, and how long it is left alone in between.
+/// Maximum number of times a new link's operational state is polled.
 const LOOKS: usize = 1000;
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
@@ -34,7 +33,7 @@ impl Actor {
             plan::plan(request, &self.leases, &self.config.settings).map_err(NetworkError::Plan)?;
         let ports = match &plan.attachment {
             Attachment::Host => {
-                // The tasks will bind them; all that can be done is to find out now that they could not.
+                // The tasks bind the ports themselves. Test them now to report a conflict early.
                 drop(self.bind(&plan)?);
                 self.sysctls.prefer(sysctl::MIGRATE);
                 None
@@ -46,7 +45,7 @@ impl Actor {
             Attachment::Bridge { .. } => Some(self.set_up_bridge(&mut plan)?),
         };
         let leased = self.leases.take(&plan);
-        debug_assert!(leased, "the plan was made from these leases");
+        debug_assert!(leased, "the plan was built from these leases");
         self.note_redirected(&plan);
         let status = self.status(&plan, true);
         self.allocs.insert(plan.alloc_id.clone(), Alloc { plan, ports, is_new: true });
@@ -61,7 +60,7 @@ impl Actor {
         let done = self.attach(plan, &bridge, made).and_then(|()| {
             let elements = rules::elements(plan);
             self.nat.add(&elements).or_else(|_| {
-                // The table may be gone; what it should be is known.
+                // The table may have been deleted. Rebuild it from the plans.
                 self.replace_table(Some(plan))
             })
         });
@@ -75,8 +74,9 @@ impl Actor {
         served.map(|()| tasks)
     }
 
-    /// As [`Self::bind`], but leaves what another program has on loopback alone: ports are there only for convenience. Those of
-    /// this agent are its own everywhere: who asks it, under whatever address, shows tokens.
+    /// Like [`Self::bind`], but skips a loopback address that another program has bound, since
+    /// loopback publishing is only a convenience. A conflict with this agent's own port is still an
+    /// error, because API clients would send their tokens to the task.
     fn bind_free(&self, plan: &mut NetworkPlan) -> Result<Vec<Held>, NetworkError> {
         loop {
             let bound = self.bind(plan);
@@ -86,7 +86,7 @@ impl Actor {
             if holder.is_own() || !plan.leave_loopback(*port, *address) {
                 return bound;
             }
-            tracing::warn!("{error}; it is published on the machine's other addresses only");
+            tracing::warn!("{error} (continuing: the port is published only on the host's other addresses)");
         }
     }
 
@@ -94,8 +94,8 @@ impl Actor {
         let taken =
             |refused: &port_reservation::Refused| refused.source.kind() == io::ErrorKind::AddrInUse;
         let mut bound = port_reservation::bind_all(plan, self.with_v6);
-        // A process that this agent is just starting has copies of its sockets, also of closed ones, until it becomes
-        // another program: a port that was given back a moment ago may still look taken.
+        // Between fork and exec, a child of this agent holds copies of its sockets, so a port that
+        // was just released can still appear to be in use.
         for _ in 0..TRIES {
             if !bound.as_ref().is_err_and(taken) {
                 break;
@@ -125,7 +125,7 @@ impl Actor {
         let failed =
             |source| NetworkError::Namespace { name: name.to_owned(), action: "create", source };
         match netns::create(&path) {
-            // Left behind by an agent that ended between making and journaling it; nobody lives in it.
+            // Left by an agent that stopped before persisting the plan. No task runs in it.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 netns::delete(&path).and_then(|()| netns::create(&path)).map_err(failed)
             }
@@ -151,7 +151,7 @@ impl Actor {
         let failed =
             |action| move |source| NetworkError::Link { name: veth.clone(), action, source };
         if let Err(error) = self.links.add_veth(&wanted) {
-            // A link of this name is left of an agent that was killed; its namespace is gone.
+            // A link with this name was left by a killed agent, and its namespace is gone.
             if error.kind() != io::ErrorKind::AlreadyExists {
                 return Err(failed("create")(error));
             }
@@ -159,15 +159,17 @@ impl Actor {
             again.map_err(failed("create"))?;
         }
         sysctl::mute_ipv6(veth);
-        self.links.hairpin(veth).map_err(failed("allow hairpin"))?;
-        configure(made.links, v4, v6.as_ref()).map_err(failed("configure its peer"))?;
-        // The bridge has a carrier only when a port runs.
+        self.links.hairpin(veth).map_err(failed("enable hairpin mode"))?;
+        configure(made.links, v4, v6.as_ref()).map_err(failed("configure the peer"))?;
+        // The bridge has a carrier only once a port is running.
         let running = self.await_running(veth).and_then(|()| self.await_running(&bridge.name));
-        running.map_err(failed("wait until it passes packets"))
+        running.map_err(failed("wait for the link to come up"))
     }
 
-    /// A link drops packets until a worker of the kernel has seen its carrier (`net/core/link_watch.c`), and a question for a
-    /// neighbour that is lost so is repeated only after a second. Newer kernels do that work when they are asked, so once is enough.
+    /// Waits until the link is operational. It drops packets until a kernel worker has processed
+    /// its carrier (`net/core/link_watch.c`), and a lost ARP request is retried only after a
+    /// second. Recent kernels process the carrier when the link is queried, so one poll is enough
+    /// there.
     fn await_running(&mut self, name: &str) -> io::Result<()> {
         for _ in 0..LOOKS {
             if self.links.find(name)?.is_none_or(|link| link.is_running) {
@@ -175,7 +177,7 @@ impl Actor {
             }
             self.runtime.block_on(tokio::time::sleep(LOOK_AGAIN));
         }
-        tracing::warn!(link = name, "network: a new link passes no packets yet");
+        tracing::warn!(link = name, "network: timed out waiting for a new link to come up");
         Ok(())
     }
 
@@ -192,21 +194,22 @@ pub(super) fn serve_ports(
     let v6 = plan.address_v6().map(IpAddr::V6);
     let targets: Vec<IpAddr> = plan.address().map(IpAddr::V4).into_iter().chain(v6).collect();
     for held in held {
-        let failed = |source| NetworkError::Open { action: "serve a held port", source };
+        let failed = |source| NetworkError::Open { action: "proxy a published port", source };
         proxy::serve(held, &targets, tasks).map_err(failed)?;
     }
     Ok(())
 }
 
-/// Follows from the address: whoever knew an earlier owner of it (after a restart addresses come back soon) finds the newcomer
-/// too, instead of asking a dead neighbour until the kernel's doubts are confirmed, which takes up to a minute.
+/// Derives the MAC address from the IP address. When an address is reused, as happens soon after a
+/// restart, cached ARP entries stay valid. Otherwise neighbours would use the stale entry for up to
+/// a minute.
 fn hardware(v4: &Address4) -> [u8; 6] {
     let [a, b, c, d] = v4.address.octets();
     // Locally administered, then `s` for stead.
     [0x02, b's', a, b, c, d]
 }
 
-/// Gives the namespace's end of the link its addresses and routes.
+/// Configures the addresses and routes of the veth end inside the namespace.
 pub(super) fn configure(mut links: Links, v4: &Address4, v6: Option<&Address6>) -> io::Result<()> {
     let index = links.index(INTERFACE)?;
     links.up(index)?;

@@ -1,4 +1,5 @@
-//! ◇ Removing: never stops at a failure, needs no setup to have been there, reports everything.
+//! Removes networks. Teardown continues after failures, reports all of them, and is safe without a
+//! prior setup.
 
 use std::time::Instant;
 
@@ -23,7 +24,7 @@ impl Actor {
                 if failures.is_empty() {
                     self.leases.release(&plan);
                 } else {
-                    // It keeps its leases until somebody asks again and it works.
+                    // Keep the leases until a later teardown succeeds.
                     self.allocs.insert(plan.alloc_id.clone(), Alloc { plan, ports: None, is_new });
                 }
                 failures
@@ -36,12 +37,12 @@ impl Actor {
         Err(NetworkError::Teardown { alloc_id: alloc_id.to_owned(), failures })
     }
 
-    /// Removes what [`Self::set_up`] made, except leases and sockets.
+    /// Removes everything [`Self::set_up`] created, except the leases and sockets.
     pub(super) fn unmake(&mut self, plan: &NetworkPlan) -> Vec<NetworkError> {
         let mut failures = Vec::new();
         let elements = rules::elements(plan);
         if self.nat.remove(&elements).is_err() {
-            // Elements that are not there cannot be deleted; what should be there is known.
+            // Deleting a missing element fails the transaction. Rebuild the table from the plans.
             failures.extend(self.replace_table(None).err());
         }
         if let Some(name) = plan.netns() {
@@ -54,7 +55,7 @@ impl Actor {
         failures
     }
 
-    /// An allocation we know nothing of may still have left something.
+    /// Removes anything left by an allocation that this actor has no record of.
     pub(super) fn unmake_unknown(&mut self, alloc_id: &str) -> Vec<NetworkError> {
         let Ok(name) = plan::checked_id(alloc_id) else { return Vec::new() };
         let mut failures = Vec::new();
@@ -74,8 +75,8 @@ impl Actor {
         })
     }
 
-    /// The kernel removes a namespace's links with it, some milliseconds later. When a process is stuck in there
-    /// it does not, and its address would answer for ever.
+    /// Deletes veth links that outlived their namespace's removal. The kernel normally does so
+    /// within milliseconds, but a stuck process keeps the namespace and its address alive.
     pub(super) fn remove_lingering(&mut self, now: Instant) {
         let links = &mut self.links;
         self.lingering.retain(|(due, name)| {
@@ -94,7 +95,7 @@ impl Actor {
             return Err(NetworkError::InUse(self.allocs.len()));
         }
         if !self.may_clean() {
-            // Then nothing of it is ours.
+            // The bridge and table are not owned by this agent.
             return Ok(());
         }
         if let Some(tasks) = self.watching.take() {
@@ -117,7 +118,7 @@ impl Actor {
         let Self { config, links, sysctls, .. } = self;
         iptables::withdraw(&config.bridge);
         failures.extend(bridge(config).remove(links, sysctls));
-        // Only empty directories go: another agent may have something in the second.
+        // Remove only empty directories, because another agent may share the runtime directory.
         for directory in [&config.netns_dir(), &config.runtime_dir] {
             std::fs::remove_dir(directory).unwrap_or_default();
         }

@@ -1,5 +1,7 @@
-//! ◇ A netlink socket that waits for its answers. The kernel answers most requests before `send` returns, so there
-//! is nothing to gain from asynchrony, and the socket stays in the network namespace of the thread that opened it.
+//! A blocking netlink socket.
+//!
+//! The kernel handles most requests before `send` returns, so async I/O would gain nothing. The
+//! socket stays in the network namespace of the thread that opened it.
 
 pub(crate) mod wire;
 
@@ -19,26 +21,26 @@ const ACK: u16 = half(libc::NLM_F_ACK);
 const DUMP: u16 = half(libc::NLM_F_DUMP);
 const INTERRUPTED: u16 = half(libc::NLM_F_DUMP_INTR);
 
-/// As large as the kernel ever makes a part of a dump.
+/// Maximum size of one datagram of a dump.
 const BUFFER: usize = 32 * 1024;
-/// The kernel answers in microseconds; this only keeps a bug from blocking for ever.
+/// The kernel responds within microseconds. The timeout only keeps a bug from blocking forever.
 const ANSWER_SECONDS: i64 = 10;
 
-/// Which part of the kernel to talk to.
+/// Netlink protocol.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Protocol {
-    /// Links, addresses, routes.
+    /// Links, addresses and routes.
     Route,
-    /// nftables.
+    /// nftables and conntrack.
     Netfilter,
 }
 
-/// A socket in the opening thread's network namespace.
+/// A netlink socket in the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub(crate) struct Netlink {
     fd: OwnedFd,
     sequence: u32,
-    /// Whether the kernel said of the last answer that things changed while it was made.
+    /// The last response had `NLM_F_DUMP_INTR` set: objects changed during the dump.
     is_interrupted: bool,
     buffer: Vec<u8>,
 }
@@ -50,22 +52,23 @@ impl Netlink {
         Ok(Self { fd, sequence: 0, is_interrupted: false, buffer: vec![0; BUFFER] })
     }
 
-    /// The number by which notifications name this socket.
+    /// Returns the port ID that identifies this socket in notifications.
     pub(crate) fn port(&self) -> io::Result<u32> {
         Ok(getsockname::<NetlinkAddr>(self.fd.as_raw_fd())?.pid())
     }
 
-    /// Sends one message and waits until the kernel has done it.
+    /// Sends one message and waits for the acknowledgement.
     pub(crate) fn request(&mut self, message: Message) -> io::Result<()> {
         self.ask(message, ACK, |_| ())
     }
 
-    /// Asks for one object or, with the dump flag, for all, and shows each to `see`.
+    /// Requests a dump and passes each object to `on_reply`.
     pub(crate) fn dump(&mut self, message: Message, see: impl FnMut(&Reply<'_>)) -> io::Result<()> {
         self.ask(message, DUMP, see)
     }
 
-    /// As [`Self::dump`], but an error when objects came or went meanwhile, so that some may be missing (netlink(7)).
+    /// Like [`Self::dump`], but fails if objects changed during the dump, because some may then be
+    /// missing (netlink(7)).
     pub(crate) fn dump_whole(
         &mut self,
         message: Message,
@@ -73,13 +76,13 @@ impl Netlink {
     ) -> io::Result<()> {
         self.dump(message, see)?;
         if self.is_interrupted {
-            Err(io::Error::other("it changed while it was read"))
+            Err(io::Error::other("the objects changed during the netlink dump"))
         } else {
             Ok(())
         }
     }
 
-    /// Asks for one object.
+    /// Requests one object.
     pub(crate) fn get(&mut self, message: Message, see: impl FnMut(&Reply<'_>)) -> io::Result<()> {
         self.ask(message, ACK, see)
     }
@@ -96,11 +99,11 @@ impl Netlink {
         self.receive(self.sequence, &mut see)
     }
 
-    /// Sends messages in one datagram, which nfnetlink applies as one transaction when they stand between the begin
-    /// and end of a batch. The first error is returned.
+    /// Sends `messages` in one datagram. nfnetlink applies those between batch begin and end
+    /// messages as one transaction. Returns the first error.
     pub(crate) fn transact(&mut self, messages: Vec<Message>, asks_ack: usize) -> io::Result<()> {
-        // The receive buffer would overflow with an answer to each of thousands of messages: only one asks for it.
-        // An error is answered in any case, before that one.
+        // Thousands of acknowledgements would overflow the receive buffer, so only one message
+        // requests one. Errors are always reported, and arrive before it.
         let mut datagram = Vec::new();
         let mut last = 0;
         for (number, mut message) in messages.into_iter().enumerate() {
@@ -112,7 +115,7 @@ impl Netlink {
             }
             datagram.append(&mut message.finish(self.sequence));
         }
-        // The default limit of a datagram is 208 KiB, enough for about 3,000 elements.
+        // The default datagram limit is 208 KiB, enough for about 3,000 elements.
         if datagram.len() > 100 * 1024 {
             setsockopt(&self.fd, SndBufForce, &(datagram.len() * 2))?;
         }
@@ -130,7 +133,8 @@ impl Netlink {
         }
     }
 
-    /// Reads until the message with sequence `until` is acknowledged, refused, or its dump done.
+    /// Reads until the message with sequence number `until` is acknowledged or rejected, or its
+    /// dump is complete.
     fn receive(&mut self, until: u32, see: &mut impl FnMut(&Reply<'_>)) -> io::Result<()> {
         let mut failure = None;
         self.is_interrupted = false;
@@ -151,11 +155,12 @@ impl Netlink {
                         if reply.sequence == until {
                             return Err(error);
                         }
-                        // A refusal of an earlier part; that of the last part ends the answer.
+                        // An earlier message failed. Keep reading until the response to the last
+                        // one.
                         failure = Some(error);
                     }
                     None if reply.sequence == until => see(&reply),
-                    // A late answer to a request that was given up.
+                    // A late response to a request that timed out.
                     None => {}
                 }
             }
@@ -163,7 +168,7 @@ impl Netlink {
     }
 }
 
-/// A socket that hears what changes in nftables, in the opening thread's namespace. It does not block.
+/// A non-blocking socket subscribed to nftables notifications in the opening thread's namespace.
 #[derive(Debug)]
 pub(crate) struct Notifications(OwnedFd);
 
@@ -174,7 +179,7 @@ impl Notifications {
         Ok(Self(bound(Protocol::Netfilter, group, flags)?))
     }
 
-    /// The next datagram; `None` when there is none yet.
+    /// Returns the next datagram, or `None` if none is queued.
     pub(crate) fn next<'a>(&self, buffer: &'a mut [u8]) -> io::Result<Option<&'a [u8]>> {
         match recv(self.0.as_raw_fd(), buffer, MsgFlags::empty()) {
             Ok(length) => Ok(Some(&buffer[..length])),

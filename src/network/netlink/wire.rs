@@ -1,11 +1,16 @@
-//! ◆ The bytes of netlink messages: a header, a fixed part, and nested attributes (RFC 3549, netlink(7)).
-//! Everything is padded to four bytes. Integers are in the host's order unless a name says `be`.
+//! Wire format of netlink messages: a header, a fixed part and nested attributes (RFC 3549,
+//! netlink(7)).
+//!
+//! Everything is padded to four bytes. Integers are in host byte order unless the method name
+//! contains `be`.
+//!
+//! Pure: no I/O, clock or randomness.
 
-/// A constant of the kernel's headers as the 16 bits that a message has for it.
+/// Narrows a libc constant to the 16 bits of a message field.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "libc has all constants as i32; those of messages and flags are small and positive"
+    reason = "libc defines these constants as i32, but message types and flags are small and positive"
 )]
 pub(crate) const fn half(constant: i32) -> u16 {
     constant as u16
@@ -16,7 +21,7 @@ const ATTRIBUTE_HEADER: usize = 4;
 const NESTED: u16 = 1 << 15;
 const TYPE_MASK: u16 = !(3 << 14);
 
-/// Attributes under construction.
+/// Attribute list builder.
 #[derive(Debug, Default)]
 pub(crate) struct Attributes(Vec<u8>);
 
@@ -27,7 +32,7 @@ impl Attributes {
         self.close(at)
     }
 
-    /// A text with the NUL the kernel expects.
+    /// Adds a NUL-terminated string.
     pub(crate) fn text(&mut self, kind: u16, value: &str) -> &mut Self {
         let at = self.open(kind);
         self.0.extend_from_slice(value.as_bytes());
@@ -47,7 +52,7 @@ impl Attributes {
         self.nested_after(kind, &[], fill)
     }
 
-    /// Attributes inside an attribute that begins with a fixed part.
+    /// Adds a nested attribute whose payload starts with `fixed`.
     pub(crate) fn nested_after(
         &mut self,
         kind: u16,
@@ -69,7 +74,7 @@ impl Attributes {
 
     fn close(&mut self, at: usize) -> &mut Self {
         let length = u16::try_from(self.0.len() - at)
-            .expect("names are short and elements come in chunks, so no attribute reaches 64 KiB");
+            .expect("names are short and elements are chunked, so no attribute reaches 64 KiB");
         self.0[at..at + 2].copy_from_slice(&length.to_ne_bytes());
         pad(&mut self.0);
         self
@@ -80,7 +85,7 @@ fn pad(bytes: &mut Vec<u8>) {
     bytes.resize(bytes.len().next_multiple_of(4), 0);
 }
 
-/// A message to the kernel, complete but for its sequence number.
+/// A request that lacks only its length and sequence number.
 #[derive(Debug)]
 pub(crate) struct Message {
     bytes: Vec<u8>,
@@ -97,13 +102,13 @@ impl Message {
         Self { bytes }
     }
 
-    /// Adds flags to those it was made with.
+    /// Sets additional header flags.
     pub(crate) fn flag(&mut self, flags: u16) {
         let old = u16::from_ne_bytes([self.bytes[6], self.bytes[7]]);
         self.bytes[6..8].copy_from_slice(&(old | flags).to_ne_bytes());
     }
 
-    /// The bytes to send.
+    /// Sets the length and sequence number and returns the encoded message.
     pub(crate) fn finish(mut self, sequence: u32) -> Vec<u8> {
         let length = u32::try_from(self.bytes.len()).expect("a message is far below 4 GiB");
         self.bytes[..4].copy_from_slice(&length.to_ne_bytes());
@@ -118,14 +123,14 @@ pub(crate) struct Reply<'a> {
     pub(crate) kind: u16,
     pub(crate) flags: u16,
     pub(crate) sequence: u32,
-    /// The netlink port of whoever caused it.
+    /// Port ID of the socket whose request caused this message.
     pub(crate) port: u32,
     /// Fixed part and attributes.
     pub(crate) body: &'a [u8],
 }
 
 impl<'a> Reply<'a> {
-    /// The attributes after a fixed part of `fixed` bytes.
+    /// Returns the attributes that follow a fixed part of `fixed` bytes.
     pub(crate) fn attributes(
         &self,
         fixed: usize,
@@ -133,7 +138,8 @@ impl<'a> Reply<'a> {
         attributes(self.body.get(fixed..).unwrap_or_default())
     }
 
-    /// The errno of an error, an acknowledgement or the end of a dump, 0 when all went well; `None` for other messages.
+    /// Returns the errno of an error, acknowledgement or end-of-dump message, with 0 for success.
+    /// Returns `None` for other messages.
     pub(crate) fn errno(&self) -> Option<i32> {
         matches!(i32::from(self.kind), libc::NLMSG_ERROR | libc::NLMSG_DONE).then(|| {
             let code =
@@ -143,7 +149,8 @@ impl<'a> Reply<'a> {
     }
 }
 
-/// The messages of one datagram. A message cut short by a small buffer is the last one and keeps what arrived.
+/// Splits a datagram into messages. A message truncated by a small buffer is returned last, with
+/// the bytes that arrived.
 pub(crate) fn replies(mut datagram: &[u8]) -> impl Iterator<Item = Reply<'_>> {
     std::iter::from_fn(move || {
         let header = datagram.get(..HEADER)?;
@@ -165,7 +172,7 @@ pub(crate) fn replies(mut datagram: &[u8]) -> impl Iterator<Item = Reply<'_>> {
     })
 }
 
-/// The attributes in `bytes`, each with its kind without flags.
+/// Yields the type, without flag bits, and the value of each attribute in `bytes`.
 pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let header = bytes.first_chunk::<ATTRIBUTE_HEADER>()?;
@@ -177,13 +184,13 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     })
 }
 
-/// A text attribute up to its NUL.
+/// Decodes a NUL-terminated string attribute.
 pub(crate) fn text(value: &[u8]) -> String {
     let end = value.iter().position(|b| *b == 0).unwrap_or(value.len());
     String::from_utf8_lossy(&value[..end]).into_owned()
 }
 
-/// A 32-bit attribute in host order.
+/// Decodes a `u32` attribute in host byte order.
 pub(crate) fn u32_of(value: &[u8]) -> Option<u32> {
     value.first_chunk().map(|c| u32::from_ne_bytes(*c))
 }

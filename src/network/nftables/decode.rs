@@ -1,4 +1,5 @@
-//! ◆ What the kernel says of a table: the reverse of [`super::encode`], with the same numbers of attributes.
+//! Decodes nftables responses. The inverse of [`super::encode`], with the same attribute numbers.
+//! Pure: no I/O, clock or randomness.
 
 use std::net::IpAddr;
 
@@ -9,24 +10,25 @@ fn find(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
     attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
 }
 
-/// An attribute of the object that `reply` describes.
+/// Returns an attribute of the object in `reply`.
 fn part<'a>(reply: &Reply<'a>, wanted: u16) -> Option<&'a [u8]> {
     find(reply.body.get(4..)?, wanted)
 }
 
-/// How many packets a counter has seen.
+/// Returns a counter's packet count.
 pub(super) fn packets(counter: &Reply<'_>) -> Option<u64> {
     let data = part(counter, 4)?;
     find(data, 2)?.first_chunk().copied().map(u64::from_be_bytes)
 }
 
-/// The name of a chain, if it is one of `table`.
+/// Returns the chain's name if it belongs to `table`.
 pub(super) fn chain(reply: &Reply<'_>, table: &str) -> Option<String> {
     part(reply, 1).filter(|name| text(name) == table)?;
     part(reply, 3).map(text)
 }
 
-/// Elements of `map`; `None` for each of a shape that we never make.
+/// Decodes the elements of `map`. Yields `None` for an element in a format that stead does not
+/// write.
 pub(super) fn elements(reply: &Reply<'_>, map: Map) -> impl Iterator<Item = Option<Element>> {
     attributes(part(reply, 3).unwrap_or_default()).map(move |(_, one)| element(one, map))
 }

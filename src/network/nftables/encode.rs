@@ -1,4 +1,5 @@
-//! ◆ The table as netlink messages: what the kernel's header `linux/netfilter/nf_tables.h` calls things.
+//! Encodes tables as nftables netlink messages. Attribute numbers are from
+//! `linux/netfilter/nf_tables.h`. Pure: no I/O, clock or randomness.
 
 use std::net::IpAddr;
 
@@ -12,10 +13,10 @@ const SUBSYSTEM: u16 = half(libc::NFNL_SUBSYS_NFTABLES) << 8;
 /// `NFPROTO_INET`: IPv4 and IPv6 in one table.
 const INET: u8 = 1;
 
-/// Elements of one message; its attribute of elements must stay below 64 KiB.
+/// Maximum elements per message, which keeps the element list attribute below 64 KiB.
 const CHUNK: usize = 500;
 
-// Attribute numbers, `NFTA_*`. In every object the first attribute is its table's name.
+// `NFTA_*` attribute numbers. The first attribute of every object is its table's name.
 const TABLE_NAME: u16 = 1;
 const TABLE_FLAGS: u16 = 2;
 const LIST_ELEMENT: u16 = 1;
@@ -26,12 +27,14 @@ const VERDICT_CODE: u16 = 1;
 const TABLE_HAS_OWNER: u32 = 2;
 const COUNTER_OBJECT: u32 = 1;
 const SET_IS_MAP: u32 = 8;
-/// `nft`'s own numbers for types, so that it can print what we made; a concatenation is `first << 6 | second`.
+/// Type IDs of the `nft` tool, so that it can print the maps. A concatenation is
+/// `first << 6 | second`.
 const TYPE_IPV4: u32 = 7;
 const TYPE_IPV6: u32 = 8;
 const TYPE_SERVICE: u32 = 13;
 
-/// The 16-byte register that addresses and verdicts are made in, and its 4-byte parts.
+/// The 16-byte register that holds addresses, followed by the verdict register and two 4-byte
+/// registers.
 const REG_1: u32 = libc::NFT_REG_1 as u32;
 const REG_VERDICT: u32 = libc::NFT_REG_VERDICT as u32;
 const REG32_01: u32 = libc::NFT_REG32_00 as u32 + 1;
@@ -48,13 +51,13 @@ fn object(table: &str, message: i32, flags: u16, fill: impl FnOnce(&mut Attribut
     Message::new(kind(message), flags, &[INET, 0, 0, 0], &attributes)
 }
 
-/// The message that begins or ends a transaction.
+/// Builds a batch begin or end message.
 fn batch(message: i32) -> Message {
     let [high, low] = half(libc::NFNL_SUBSYS_NFTABLES).to_be_bytes();
     Message::new(half(message), 0, &[0, 0, high, low], &Attributes::default())
 }
 
-/// `changes` between the begin and end of a transaction.
+/// Wraps `changes` in batch begin and end messages.
 pub(super) fn transaction(changes: Vec<Message>) -> Vec<Message> {
     let mut messages = Vec::with_capacity(changes.len() + 2);
     messages.push(batch(libc::NFNL_MSG_BATCH_BEGIN));
@@ -63,20 +66,20 @@ pub(super) fn transaction(changes: Vec<Message>) -> Vec<Message> {
     messages
 }
 
-/// How long a table lasts.
+/// Lifetime of a table.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Lasts {
     UntilDeleted,
-    /// The kernel deletes it with the connection that added it (`NFT_TABLE_F_OWNER`).
+    /// Deleted when the socket that added it closes (`NFT_TABLE_F_OWNER`).
     WhileConnected,
 }
 
-/// Makes sure the table is there; changes nothing when it is.
+/// Creates the table if it does not exist.
 pub(super) fn add_table(table: &str) -> Message {
     object(table, libc::NFT_MSG_NEWTABLE, CREATE, |_| ())
 }
 
-/// The same, and wakes a table that somebody made dormant.
+/// Like [`add_table`], but also sets the flags, which reactivates a dormant table.
 pub(super) fn put_table(table: &str, lasts: Lasts) -> Message {
     let flags = match lasts {
         Lasts::UntilDeleted => 0,
@@ -87,7 +90,7 @@ pub(super) fn put_table(table: &str, lasts: Lasts) -> Message {
     })
 }
 
-/// Deletes the table and all in it; it must be there.
+/// Deletes an existing table and its contents.
 pub(super) fn delete_table(table: &str) -> Message {
     object(table, libc::NFT_MSG_DELTABLE, 0, |_| ())
 }
@@ -97,26 +100,27 @@ pub(super) fn delete_rules(table: &str) -> Message {
     object(table, libc::NFT_MSG_DELRULE, 0, |_| ())
 }
 
-/// Deletes a chain; it must be there.
+/// Deletes an existing chain.
 pub(super) fn delete_chain(table: &str, chain: &str) -> Message {
     object(table, libc::NFT_MSG_DELCHAIN, 0, |a| {
         a.text(3, chain);
     })
 }
 
-/// Asks for the chains. The kernel answers with those of all tables of the family.
+/// Requests the chains. The kernel returns those of all tables in the family.
 pub(super) fn get_chains(table: &str) -> Message {
     object(table, libc::NFT_MSG_GETCHAIN, 0, |_| ())
 }
 
-/// Asks for the elements of a map.
+/// Requests the elements of a map.
 pub(super) fn get_elements(table: &str, map: Map) -> Message {
     object(table, libc::NFT_MSG_GETSETELEM, 0, |a| {
         a.text(2, map.name());
     })
 }
 
-/// Everything except elements, for a table without rules. Counters, maps and chains that are there stay.
+/// Adds the counters, maps, chains and rules to a table that has no rules. Existing objects are
+/// kept.
 pub(super) fn fill_table(table: &str, wanted: &Table) -> Vec<Message> {
     let mut messages: Vec<Message> =
         wanted.counters.iter().map(|name| add_counter(table, name)).collect();
@@ -128,7 +132,7 @@ pub(super) fn fill_table(table: &str, wanted: &Table) -> Vec<Message> {
     messages
 }
 
-/// Asks for a counter.
+/// Requests a counter.
 pub(super) fn get_counter(table: &str, name: &str) -> Message {
     object(table, libc::NFT_MSG_GETOBJ, 0, |a| {
         a.text(2, name).be32(3, COUNTER_OBJECT);
@@ -167,7 +171,7 @@ fn add_chain(table: &str, chain: &Chain) -> Message {
         a.text(3, chain.name).nested(4, |h| {
             h.be32(1, hook.cast_unsigned()).be32(2, chain.priority.cast_unsigned());
         });
-        // The policy is said, since somebody may have changed that of a chain that stays.
+        // Always set the policy, because another program may have changed it on an existing chain.
         a.be32(5, libc::NF_ACCEPT.cast_unsigned());
         a.text(7, if chain.nat { "nat" } else { "filter" });
     })
@@ -183,12 +187,12 @@ fn add_rule(table: &str, chain: &str, rule: &[Expression]) -> Message {
     })
 }
 
-/// Adds elements, at most [`CHUNK`] in a message.
+/// Adds elements, with at most [`MAX_ELEMENTS_PER_MESSAGE`] in each message.
 pub(super) fn add_elements(table: &str, map: Map, elements: &[Element]) -> Vec<Message> {
     change_elements(table, (libc::NFT_MSG_NEWSETELEM, CREATE), map, elements)
 }
 
-/// Deletes elements; each must be there.
+/// Deletes existing elements.
 pub(super) fn delete_elements(table: &str, map: Map, elements: &[Element]) -> Vec<Message> {
     change_elements(table, (libc::NFT_MSG_DELSETELEM, 0), map, elements)
 }
@@ -272,13 +276,14 @@ fn encode(list: &mut Attributes, expression: &Expression) {
             equal(list, &port.to_be_bytes());
         }
         Expression::Local => {
-            // Result 3: the address type; flag 2: of the destination. Type 2 is RTN_LOCAL.
+            // Result 3 is the address type, and flag 2 selects the destination. Type 2 is
+            // `RTN_LOCAL`.
             named(list, "fib", |d| {
                 d.be32(1, REG_1).be32(2, 3).be32(3, 2);
             });
             equal(list, &2_u32.to_ne_bytes());
         }
-        // Bit 5 of the status is IPS_DST_NAT; bits 1 and 2 of the state are established and related.
+        // Status bit 5 is `IPS_DST_NAT`. State bits 1 and 2 are established and related.
         Expression::Redirected => connection_has(list, libc::NFT_CT_STATUS, 1 << 5),
         Expression::Established => connection_has(list, libc::NFT_CT_STATE, 1 << 1 | 1 << 2),
         Expression::Redirect(map) => redirect(list, *map),
@@ -316,7 +321,7 @@ fn equal(list: &mut Attributes, value: &[u8]) {
     compare(list, libc::NFT_CMP_EQ, value);
 }
 
-/// Link names are compared with all 16 bytes that the kernel keeps.
+/// Compares all 16 bytes of the kernel's NUL-padded link name.
 fn compare_link(list: &mut Attributes, key: i32, link: &str, operator: i32) {
     let mut name = [0; 16];
     for (to, from) in name[..15].iter_mut().zip(link.bytes()) {
@@ -338,7 +343,7 @@ fn destination_port(list: &mut Attributes, register: u32) {
 }
 
 fn mask(list: &mut Attributes, mask: &[u8]) {
-    let length = u32::try_from(mask.len()).expect("at most an IPv6 address");
+    let length = u32::try_from(mask.len()).expect("a mask has at most 16 bytes");
     named(list, "bitwise", |d| {
         d.be32(1, REG_1).be32(2, REG_1).be32(3, length);
         d.nested(4, |v| {
@@ -381,7 +386,7 @@ fn redirect(list: &mut Attributes, map: Map) {
     named(list, "lookup", |d| {
         d.text(1, map.name()).be32(2, REG_1).be32(3, REG_1);
     });
-    // Type 1 is a change of destination. The map's value lies in the registers as address, then port.
+    // Type 1 is DNAT. The lookup leaves the address and then the port in the registers.
     let family = u32::from(family_number(map.family));
     named(list, "nat", |d| {
         d.be32(1, 1).be32(2, family).be32(3, REG_1).be32(5, after_address);

@@ -1,8 +1,9 @@
-//! ◇ Puts the tables of [`super::rules`] and [`super::dns`] into the kernel. Each change is one transaction: all of it or
-//! nothing.
+//! Installs the tables of [`super::rules`] and [`super::dns`] in the kernel. Each change is one
+//! nftables transaction.
 //!
-//! To a packet a transaction is atomic only chain by chain. It may pass a new chain before the commit and the deleted one after it, and
-//! so meet neither's rules: its connection is refused. Hence a table is changed in place, and made anew only where that fails.
+//! For a packet in flight, a transaction is atomic only per chain. The packet can traverse a new
+//! chain before the commit and the deleted chain after it, match the rules of neither, and have its
+//! connection refused. Tables are therefore updated in place, and recreated only if that fails.
 
 mod decode;
 mod encode;
@@ -18,7 +19,7 @@ use super::netlink::wire::Message;
 use super::netlink::{Netlink, Protocol};
 use super::rules::{self, Element, Table};
 
-/// The connection to nftables.
+/// An nftables connection.
 #[derive(Debug)]
 pub(crate) struct Nat {
     netlink: Netlink,
@@ -26,23 +27,24 @@ pub(crate) struct Nat {
 }
 
 impl Nat {
-    /// `table` is the name of the table that outlives this connection.
+    /// `table` is the name of the persistent table.
     pub(crate) fn open(table: String) -> io::Result<Self> {
         Ok(Self { netlink: Netlink::open(Protocol::Netfilter)?, table })
     }
 
-    /// The number by which notifications name our own changes.
+    /// Returns the netlink port ID that identifies this connection's changes in notifications.
     pub(crate) fn port(&self) -> io::Result<u32> {
         self.netlink.port()
     }
 
-    /// Replaces the table, whatever is there, by `table` with these elements. A port that both publish answers all the time.
+    /// Replaces the persistent table's contents. A port published both before and after stays
+    /// reachable throughout.
     pub(crate) fn replace(&mut self, table: &Table, elements: &[Element]) -> io::Result<()> {
         self.put(&self.table.clone(), Lasts::UntilDeleted, table, elements)
     }
 
-    /// The same for another table, of this name, which the kernel deletes when this connection ends: so also when the
-    /// process is killed. Linux before 5.12 refuses it.
+    /// Like [`Self::replace`], for a table that the kernel deletes when this connection closes,
+    /// even if the process is killed. Needs Linux 5.12.
     pub(crate) fn replace_own(
         &mut self,
         name: &str,
@@ -63,12 +65,12 @@ impl Nat {
         let amended =
             found.and_then(|found| self.commit(amendment(name, lasts, &found, table, elements)));
         amended.or_else(|error| {
-            tracing::debug!(%error, table = name, "network: the table is made anew");
+            tracing::debug!(%error, table = name, "network: failed to update the table in place; recreating it");
             self.commit(replacement(name, lasts, table, elements))
         })
     }
 
-    /// What the table of this name has now. An error unless it has the maps of `wanted`.
+    /// Reads the table's chains and elements. Fails if any map of `desired` is missing.
     fn read(&mut self, name: &str, wanted: &Table) -> io::Result<Found> {
         let (mut chains, mut elements) = (Vec::new(), Vec::new());
         for map in &wanted.maps {
@@ -78,31 +80,31 @@ impl Nat {
         let ask = encode::get_chains(name);
         self.netlink.dump_whole(ask, |reply| chains.extend(decode::chain(reply, name)))?;
         let elements = elements.into_iter().collect::<Option<_>>();
-        let elements = elements.ok_or_else(|| io::Error::other("an element is not of our kind"))?;
+        let elements = elements.ok_or_else(|| io::Error::other("a map element has an unexpected format"))?;
         Ok(Found { chains, elements })
     }
 
-    /// Publishes the ports of one plan.
+    /// Adds map elements.
     pub(crate) fn add(&mut self, elements: &[Element]) -> io::Result<()> {
         self.commit(by_map(&self.table, elements, encode::add_elements))
     }
 
-    /// Ends the publication of ports that [`Self::add`] began.
+    /// Deletes map elements. Fails without changes if any is missing.
     pub(crate) fn remove(&mut self, elements: &[Element]) -> io::Result<()> {
         self.commit(by_map(&self.table, elements, encode::delete_elements))
     }
 
-    /// Deletes a table of ours. Nothing happens when there is none.
+    /// Deletes a table if it exists.
     pub(crate) fn delete(&mut self, name: &str) -> io::Result<()> {
         self.commit(vec![encode::add_table(name), encode::delete_table(name)])
     }
 
-    /// How many packets a counter of ours has seen.
+    /// Returns a counter's packet count.
     pub(crate) fn count(&mut self, counter: &str) -> io::Result<u64> {
         let mut packets = None;
         let ask = encode::get_counter(&self.table, counter);
         self.netlink.get(ask, |reply| packets = decode::packets(reply))?;
-        packets.ok_or_else(|| io::Error::other("the kernel's answer has no count"))
+        packets.ok_or_else(|| io::Error::other("the kernel's response has no packet count"))
     }
 
     fn commit(&mut self, changes: Vec<Message>) -> io::Result<()> {
@@ -114,13 +116,14 @@ impl Nat {
     }
 }
 
-/// What a table in the kernel has beside its rules.
+/// Chains and map elements of a table in the kernel.
 struct Found {
     chains: Vec<String>,
     elements: BTreeSet<Element>,
 }
 
-/// Makes `table` of what was `found`. Chains and elements that both have stay; all rules are written again.
+/// Builds the messages that update `current` to `table` in place. Common chains and elements are
+/// kept, and all rules are rewritten.
 fn amendment(
     name: &str,
     lasts: Lasts,
@@ -140,7 +143,7 @@ fn amendment(
 }
 
 fn replacement(name: &str, lasts: Lasts, table: &Table, elements: &[Element]) -> Vec<Message> {
-    // A table that is not there cannot be deleted, so it is added first.
+    // Deleting a missing table fails, so add it first.
     let mut messages =
         vec![encode::add_table(name), encode::delete_table(name), encode::put_table(name, lasts)];
     messages.extend(encode::fill_table(name, table));
@@ -159,17 +162,18 @@ fn by_map<'a>(
     maps.flat_map(|chunk| encode(table, chunk[0].map, chunk)).collect()
 }
 
-/// What a datagram of nftables notifications says happened to our table, when somebody else did it.
+/// Summary of the nftables changes made by other programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Foreign {
-    /// Our table was touched.
+    /// stead's table was changed.
     pub(crate) ours: bool,
-    /// Some table was touched.
+    /// Any table was changed.
     pub(crate) any: bool,
 }
 
 impl Foreign {
-    /// Reads one datagram. `own_port` is [`Nat::port`], `table` the name of ours. Of others' tables nothing is read but that they have another name.
+    /// Parses a datagram of notifications, ignoring those from `own_port` (see [`Nftables::port`]).
+    /// Only the table name of each change is inspected.
     pub(crate) fn read(datagram: &[u8], own_port: u32, table: &str) -> Self {
         let mut seen = Self::default();
         for reply in super::netlink::wire::replies(datagram) {
@@ -178,7 +182,7 @@ impl Foreign {
             }
             seen.any = true;
             let kind = i32::from(reply.kind & 0xff);
-            // The number of a generation has no table; everything else names its table first.
+            // The first attribute is the table name, except in generation messages.
             let named = reply.attributes(4).find(|(attribute, _)| *attribute == 1);
             seen.ours |= kind != libc::NFT_MSG_NEWGEN
                 && named.is_some_and(|(_, name)| name.strip_suffix(&[0]) == Some(table.as_bytes()));
@@ -186,7 +190,7 @@ impl Foreign {
         seen
     }
 
-    /// Both datagrams together.
+    /// Merges two summaries.
     pub(crate) fn and(self, other: Self) -> Self {
         Self { ours: self.ours || other.ours, any: self.any || other.any }
     }

@@ -1,4 +1,4 @@
-//! Tables in a real kernel, each in a namespace of its own.
+//! Tests against the real kernel, each in its own network namespace.
 
 use std::net::{TcpListener, TcpStream};
 
@@ -12,7 +12,7 @@ use crate::rules::{Reach, TableInput};
 use crate::types::{Mode, NetworkPlan, NetworkRequest, PortRequest, Protocols};
 use crate::{dns, netns};
 
-/// One allocation with far more ports than anybody has.
+/// Builds a plan with `ports` published ports.
 fn crowded(ports: u16) -> NetworkPlan {
     let settings = Settings {
         subnet_v4: Subnet4::DEFAULT,
@@ -54,7 +54,7 @@ fn table(reach: Reach) -> Table {
     rules::table(&TableInput { bridge: "stead0", subnet_v4: Subnet4::DEFAULT, subnet_v6, reach })
 }
 
-/// The lines that `nft` prints, in an order that does not depend on when a chain was made.
+/// Returns the output of `nft`, sorted so that it does not depend on chain creation order.
 fn nft(arguments: &[&str]) -> Vec<String> {
     let out = command("nft").args(arguments).output().unwrap();
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
@@ -77,7 +77,7 @@ fn a_table_of_twenty_thousand_elements_is_replaced_at_once_and_a_bad_change_chan
         let elements = rules::elements(&few);
         nat.replace(&table, &elements).unwrap();
         nat.remove(&elements[..1]).unwrap();
-        // The first is gone already, so the others stay as well.
+        // The first element is already gone, so the transaction fails and the others remain.
         assert!(nat.remove(&elements).is_err());
         nat.remove(&elements[1..]).unwrap();
         nat.add(&elements).unwrap();

@@ -1,4 +1,5 @@
-//! ◆ From a request to a plan in which nothing is left to choose.
+//! Turns a network request into a plan with all names, addresses and ports resolved.
+//! Pure: no I/O, clock or randomness.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -9,75 +10,77 @@ use super::types::{
     Scope,
 };
 
-/// What the node's configuration says about networks.
+/// Network settings from the node's configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The bridge's IPv4 network.
+    /// The bridge's IPv4 subnet.
     pub subnet_v4: Subnet4,
-    /// The bridge's IPv6 network; `None` leaves IPv6 out.
+    /// The bridge's IPv6 subnet. `None` disables IPv6.
     pub subnet_v6: Option<Subnet6>,
-    /// Addresses that belong together, as the IPv4 and IPv6 address of one interface do: a port published on
-    /// one of them is published on all.
+    /// Groups of related addresses, such as the IPv4 and IPv6 addresses of one interface. A port
+    /// published on one address is published on its whole group.
     pub host_networks: Vec<Vec<IpAddr>>,
 }
 
-/// Why no plan can be made.
+/// Error from planning a network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The id would become a file and link name.
-    #[error("alloc id `{0}`: only letters, digits and `-`, at most 64 of them")]
+    /// The allocation ID is not usable as a file and link name.
+    #[error("invalid alloc ID `{0}`: expected 1 to 64 letters, digits or `-`")]
     AllocId(String),
-    /// Not a name that a resolver or `sethostname` takes.
+    /// The hostname is not valid for resolvers or `sethostname`.
     #[error(
-        "hostname `{0}`: labels of letters, digits and `-`, joined by dots, at most 63 characters"
+        "invalid hostname `{0}`: expected dot-separated labels of letters, digits and `-`, at \
+         most 63 characters"
     )]
     Hostname(String),
-    /// Port 0 is no port.
+    /// The host port is 0.
     #[error("port `{0}`: the host port must not be 0")]
     PortZero(String),
-    /// Two ports of this request are the same.
-    #[error("port `{label}`: {port}/{protocol} is asked for twice")]
+    /// The request contains the same port twice.
+    #[error("port `{label}`: {port}/{protocol} is requested twice")]
     PortTwice {
-        /// The second of the two.
+        /// Label of the second port.
         label: String,
-        /// The port on the host.
+        /// Host port.
         port: u16,
-        /// The transport.
+        /// TCP or UDP.
         protocol: Protocol,
     },
-    /// Another allocation of this node has the port.
+    /// Another allocation on this node publishes the port.
     #[error("port `{label}`: {port}/{protocol} is taken by alloc {owner}")]
     PortTaken {
-        /// The name in the job file.
+        /// Port label in the job file.
         label: String,
-        /// The port on the host.
+        /// Host port.
         port: u16,
-        /// The transport.
+        /// TCP or UDP.
         protocol: Protocol,
-        /// Who has it.
+        /// ID of the allocation that publishes it.
         owner: String,
     },
-    /// No address is left.
-    #[error("subnet {0}: every address is leased; a larger `bridge_network_subnet` has more")]
+    /// The subnet has no free address.
+    #[error("subnet {0} has no free addresses; hint: set a larger `bridge_network_subnet`")]
     SubnetFull(Subnet4),
 }
 
-/// What is leased at the moment. The owner keeps it equal to the plans that are in force.
+/// Addresses and ports in use. The actor keeps them in sync with the active plans.
 #[derive(Debug, Clone)]
 pub struct Leases {
-    /// Addresses.
+    /// Leased addresses.
     pub pool: Pool,
-    /// Ports.
+    /// Published ports.
     pub ports: Ports,
 }
 
 impl Leases {
-    /// Nothing leased.
+    /// Creates an empty set of leases.
     pub fn new(settings: &Settings) -> Self {
         Self { pool: Pool::new(settings.subnet_v4, settings.subnet_v6), ports: Ports::default() }
     }
 
-    /// Leases what `plan` says. False, and nothing changed, when its address is leased already or is no longer in the subnet.
+    /// Leases the address and ports of `plan`. Returns `false` without changes if the address is
+    /// already leased or no longer in the subnet.
     pub fn take(&mut self, plan: &NetworkPlan) -> bool {
         if let Attachment::Bridge { offset, v4, v6, .. } = &plan.attachment
             && (self.pool.addresses(*offset) != (*v4, *v6) || !self.pool.take(*offset))
@@ -88,7 +91,7 @@ impl Leases {
         true
     }
 
-    /// Ends the leases of `plan`.
+    /// Releases the address and ports of `plan`.
     pub fn release(&mut self, plan: &NetworkPlan) {
         if let Attachment::Bridge { offset, .. } = plan.attachment {
             self.pool.release(offset);
@@ -97,7 +100,7 @@ impl Leases {
     }
 }
 
-/// Decides names, addresses and ports for `request`. Leases nothing: see [`Leases::take`].
+/// Chooses the names, addresses and ports for `request`. Call [`Leases::take`] to lease them.
 pub fn plan(
     request: &NetworkRequest,
     leases: &Leases,
@@ -125,7 +128,7 @@ pub fn plan(
     };
     let mut plan =
         NetworkPlan { alloc_id, attachment, hostname, dns: request.dns.clone(), ports: Vec::new() };
-    // Nomad: mode `none` takes no ports; there is no link that could carry them.
+    // As in Nomad, mode `none` ignores ports because it has no link to carry them.
     if request.mode != Mode::None {
         let mut own = Ports::default();
         for port in &request.ports {
@@ -155,7 +158,7 @@ fn checked_hostname(name: &str) -> Result<String, PlanError> {
             && !l.starts_with('-')
             && !l.ends_with('-')
     };
-    // sethostname(2) takes 64 bytes; one stays free so that every libc can hold the NUL.
+    // sethostname(2) accepts 64 bytes. One is left free for the NUL that some libcs need.
     if name.len() <= 63 && name.split('.').all(label) {
         Ok(name.to_owned())
     } else {
@@ -163,8 +166,9 @@ fn checked_hostname(name: &str) -> Result<String, PlanError> {
     }
 }
 
-/// The host's end of the link: `vs` and the first twelve characters of the id without dashes, 14 in all. A link
-/// name holds 15. The rules for udev in `systemd/` know it by that.
+/// Returns the name of the veth's host end: `vs` plus the first twelve characters of the ID without
+/// dashes. That is 14 of the 15 characters allowed. The udev rules in `systemd/` match this
+/// pattern.
 pub(crate) fn veth_name(alloc_id: &str) -> String {
     let short = alloc_id.chars().filter(|c| *c != '-').take(12);
     std::iter::once('v').chain(std::iter::once('s')).chain(short).collect()
@@ -195,7 +199,7 @@ fn planned_port(
 }
 
 impl NetworkPlan {
-    /// The same for each port and address that it is published on, so that one that cannot be had costs no other.
+    /// Splits the plan into one plan per port and address, so that each can be bound independently.
     pub fn each_address(&self) -> Vec<Self> {
         let mut each = Vec::new();
         for port in &self.ports {
@@ -211,7 +215,8 @@ impl NetworkPlan {
         each
     }
 
-    /// Does not publish a port at an address of loopback, if it is published elsewhere too. Returns whether that changed anything.
+    /// Stops publishing port `number` on a loopback `address`, if it is also published on another
+    /// address. Returns whether anything changed.
     pub fn leave_loopback(&mut self, number: u16, address: IpAddr) -> bool {
         let mut has_left = false;
         for port in self.ports.iter_mut().filter(|port| port.host_port == number) {
@@ -225,8 +230,8 @@ impl NetworkPlan {
         has_left
     }
 
-    /// Puts ports that are published on addresses of the node where they are now. Returns the plan with nothing but what is new of
-    /// that; none when all is as it was.
+    /// Moves address-specific ports to the node's current addresses. Returns a plan with only the
+    /// added addresses, or `None` if nothing changed.
     pub fn follow(&mut self, published: &Published, settings: &Settings) -> Option<Self> {
         self.address()?;
         let (mut is_new, mut gained) = (false, Vec::new());
@@ -237,7 +242,7 @@ impl NetworkPlan {
                 continue;
             }
             let mut addresses = together(*host_ip, settings);
-            // Of loopback it has what others had left.
+            // Keep the same loopback addresses, which exclude those that were in use at setup.
             let loopback = before.iter().filter(|address| address.is_loopback());
             for address in loopback {
                 if !addresses.contains(address) {
@@ -256,7 +261,7 @@ impl NetworkPlan {
     }
 }
 
-/// The addresses of the node that belong to one of them.
+/// Returns the addresses in the same host network as `host_ip`.
 fn together(host_ip: IpAddr, settings: &Settings) -> Vec<IpAddr> {
     let network = settings.host_networks.iter().find(|network| network.contains(&host_ip));
     let mut addresses = network.cloned().unwrap_or_else(|| vec![host_ip]);
@@ -266,9 +271,9 @@ fn together(host_ip: IpAddr, settings: &Settings) -> Vec<IpAddr> {
     addresses
 }
 
-/// The addresses a bridge port answers on: those of the host network of its address, and loopback, so that a
-/// port which answers on the LAN always answers on the box itself. Loopback yields to another allocation that
-/// has the same number there already.
+/// Returns the addresses to publish a bridge port on: its host network plus loopback, so that a
+/// port reachable from the LAN is also reachable locally. Loopback is skipped if another allocation
+/// already publishes the same port there.
 fn published_scope(port: &PortRequest, taken: [&Ports; 2], settings: &Settings) -> Scope {
     const LOOPBACK: [IpAddr; 2] =
         [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];

@@ -80,7 +80,7 @@ fn a_published_port_follows_the_machine_to_its_new_addresses() {
     let expected = ["192.168.7.9", "fd77::9", "127.0.0.1", "::1"].map(|a| a.parse().unwrap());
     assert_eq!(plan.ports[0].scope, Scope::At(expected.to_vec()));
     assert_eq!(plan.ports[1].scope, Scope::Every);
-    assert_eq!(plan.follow(&published, &now), None, "it is there");
+    assert_eq!(plan.follow(&published, &now), None, "nothing changes the second time");
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_port_twice_in_one_request_is_refused() {
     let settings = settings();
     let asked = vec![port("a", "0.0.0.0", 80), port("b", "192.168.1.5", 80)];
     let error = plan(&request(ID, Mode::Bridge, asked), &Leases::new(&settings), &settings);
-    assert_eq!(error.unwrap_err().to_string(), "port `b`: 80/tcp is asked for twice");
+    assert_eq!(error.unwrap_err().to_string(), "port `b`: 80/tcp is requested twice");
 }
 
 #[test]
@@ -194,7 +194,7 @@ proptest! {
                 let (one, two) = (&plan.ports[0], &other.ports[0]);
                 if one.host_port == two.host_port {
                     let (Scope::At(one), Scope::At(two)) = (&one.scope, &two.scope) else {
-                        return Err(TestCaseError::fail("every address next to another plan"));
+                        return Err(TestCaseError::fail("a port on all addresses overlaps another plan"));
                     };
                     prop_assert!(one.iter().all(|address| !two.contains(address)));
                 }

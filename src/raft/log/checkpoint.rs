@@ -1,5 +1,6 @@
-//! Copies the write-ahead log of `raft.db` into the file from a thread of its own, so that commits go on. What came
-//! meanwhile the writer copies itself, which is little: then the log starts again at its beginning.
+//! Checkpoints the write-ahead log (WAL) of `raft.db` on a separate thread, so that commits
+//! continue. The writer then checkpoints the few pages added meanwhile, which lets SQLite restart
+//! the WAL.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -10,17 +11,18 @@ use stead_sys::clock;
 use super::file::LogFile;
 use super::{LogError, lock};
 
-/// After about how many pages the write-ahead log is copied: half of what there is room for ([`super::file`]).
+/// Approximate pages between checkpoints: half of the preallocated WAL (see `file.rs`).
 const EVERY_PAGES: u64 = 400;
-/// Each copy holds commits up for several syncs. In a burst it waits so long after the last one …
+/// Minimum interval between checkpoints in a burst. Each one delays commits by several fsyncs.
 const REST: Duration = Duration::from_millis(100);
-/// … or for so many pages: for them the write-ahead log grows once, by about 2.5 MiB.
+/// Pages that force a checkpoint within `MIN_INTERVAL`. The WAL grows once for them, by about 2.5
+/// MiB.
 const MOST_PAGES: u64 = 1400;
 
 #[derive(Debug)]
 pub(super) struct Checkpointer {
     shared: Arc<Shared>,
-    /// When the last copy was ordered, and how many pages came since.
+    /// Time of the last checkpoint request. `pages` counts the pages written since.
     ordered: Instant,
     pages: u64,
 }
@@ -44,7 +46,8 @@ impl Checkpointer {
     pub(super) fn start(file: LogFile) -> Result<Self, LogError> {
         let shared = Arc::new(Shared::default());
         let own = Arc::clone(&shared);
-        // Never waited for: it holds nothing that must be finished, and sees the order to close at once.
+        // Never joined: the thread holds nothing that must be flushed, and exits promptly on
+        // `Close`.
         drop(
             std::thread::Builder::new()
                 .name("raft-checkpoint".to_owned())
@@ -54,7 +57,7 @@ impl Checkpointer {
         Ok(Self { shared, ordered: clock::monotonic(), pages: 0 })
     }
 
-    /// Tells that the write-ahead log grew by about so many pages.
+    /// Records that the WAL grew by about `pages`, and requests a checkpoint if one is due.
     pub(super) fn grew(&mut self, pages: u64) {
         self.pages += pages;
         let due = if self.ordered.elapsed() < REST { MOST_PAGES } else { EVERY_PAGES };
@@ -64,7 +67,8 @@ impl Checkpointer {
         }
     }
 
-    /// Whether the writer should copy what came meanwhile; says so once.
+    /// Returns true once after each background checkpoint. The writer then checkpoints the
+    /// remainder.
     pub(super) fn is_behind(&self) -> bool {
         self.shared.is_behind.load(Ordering::Relaxed)
             && self.shared.is_behind.swap(false, Ordering::Relaxed)
@@ -90,7 +94,7 @@ impl Shared {
                     tracing::trace!(pages, copied, "raft.db checkpoint");
                     self.is_behind.store(true, Ordering::Relaxed);
                 }
-                // The writer meets the same trouble, and is the one whose failure counts.
+                // The writer hits the same error and reports it.
                 Err(error) => tracing::warn!(%error, "raft.db: checkpoint failed"),
             }
         }

@@ -1,4 +1,4 @@
-//! The file `raft.db`: a row per entry, and a few facts beside them.
+//! The SQLite file `raft.db`: one row per log entry, plus a metadata table.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -14,76 +14,77 @@ use super::force_membership::{LOST, Lost, TOLD};
 use crate::format::{Ballot, Circle, EntryKind, FORMAT, LineError, Position, entry_of};
 use crate::types::{Entry, LogId, Vote};
 
-/// How many rows of what was purged are deleted with each transaction, so that none takes long.
+/// Purged rows deleted per transaction, so that no transaction is slow.
 const TRASH_ROWS: u64 = 256;
 
-/// How long the write-ahead log is from the start.
+/// Preallocated size of the write-ahead log.
 const WAL_BYTES: u64 = 3 << 20;
 
-/// Why `raft.db` could not be used.
+/// Failure to open or read `raft.db`.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The file could not be made.
-    #[error("raft log `{}`: create", path.display())]
+    /// The file could not be created.
+    #[error("failed to create raft log `{}`", path.display())]
     Create {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
     /// The file could not be opened or read.
-    #[error("raft log `{}`: read", path.display())]
+    #[error("failed to read raft log `{}`", path.display())]
     Read {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: rusqlite::Error,
     },
-    /// A fact in it cannot be understood.
-    #[error("raft log `{}`: `{key}` cannot be read; the file was changed by something else", path.display())]
+    /// A metadata value could not be decoded.
+    #[error("raft log `{}`: failed to decode `{key}`; another program modified the file", path.display())]
     Fact {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// Which fact.
+        /// The metadata key.
         key: &'static str,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: serde_json::Error,
     },
-    /// A newer binary wrote it.
+    /// A newer version of stead wrote the file.
     #[error(
-        "raft log `{}`: has format {found}, this binary knows up to {FORMAT}; start the newer binary again",
+        "raft log `{}` has format {found}, but this binary supports up to {FORMAT}; hint: run \
+         the newer binary again",
         path.display()
     )]
     NewerFormat {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u32,
     },
-    /// Its thread could not be started.
-    #[error("raft log: start its writer")]
+    /// A background thread could not be started.
+    #[error("failed to start the raft log writer")]
     Thread {
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
 }
 
-/// Why entries could not be read.
+/// Failure to read log entries.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
-    #[error("raft log: read entries")]
+    #[error("failed to read raft log entries")]
     Rows(#[source] rusqlite::Error),
-    #[error("raft log: entry {index} has kind {kind}")]
+    #[error("raft log entry {index} has unknown kind {kind}")]
     Kind { index: u64, kind: i64 },
-    #[error("raft log")]
+    #[error("invalid raft log")]
     Line(#[source] LineError),
 }
 
-/// A row of the log.
+/// A row of the `log` table.
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) position: Position,
@@ -91,7 +92,7 @@ pub(super) struct Row {
     pub(super) text: Text,
 }
 
-/// What a log begins with.
+/// Metadata loaded when the log is opened.
 #[derive(Debug)]
 pub(super) struct Head {
     pub(super) node: u64,
@@ -100,11 +101,11 @@ pub(super) struct Head {
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
     pub(super) lost: Lost,
-    /// Rows below this are purged and may still be there.
+    /// Rows below this index are purged but may not be deleted yet.
     pub(super) trash: u64,
 }
 
-/// A connection to the file.
+/// A connection to `raft.db`.
 #[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
@@ -112,7 +113,7 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    /// The last membership in it, and at which index.
+    /// Returns the last membership entry and its index.
     pub(super) fn circle(&self) -> Result<Option<(u64, Circle)>, LogError> {
         let newest = "SELECT idx, body FROM log WHERE kind = 2 ORDER BY idx DESC LIMIT 1";
         let found: Option<(i64, String)> = self.ask(|file| {
@@ -123,7 +124,7 @@ impl LogFile {
         Ok(index.map(i64::cast_unsigned).zip(circle))
     }
 
-    /// Opens or makes the file, for its one writer.
+    /// Opens or creates the file for its single writer.
     pub(super) fn open(path: &Path) -> Result<(Self, Head), LogError> {
         OpenOptions::new()
             .create(true)
@@ -133,7 +134,7 @@ impl LogFile {
             .map_err(|source| LogError::Create { path: path.to_owned(), source })?;
         let read = |source| LogError::Read { path: path.to_owned(), source };
         let file = Self::connect(path)?;
-        // Checkpoints are made beside the writer (`checkpoint.rs`), so that no commit waits for one.
+        // Checkpoints run on another thread (`checkpoint.rs`), so that no commit waits for one.
         file.connection
             .execute_batch(
                 "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0; \
@@ -142,14 +143,14 @@ impl LogFile {
             .map_err(read)?;
         file.create_tables().map_err(read)?;
         if let Err(error) = stretch_wal(path, WAL_BYTES) {
-            // Costs nothing but time.
-            tracing::debug!(%error, "raft.db: its write-ahead log grows with each commit");
+            // The log still works, only more slowly.
+            tracing::debug!(%error, "failed to preallocate the write-ahead log of raft.db");
         }
         let head = file.head()?;
         Ok((file, head))
     }
 
-    /// A second connection to a file that is there.
+    /// Opens an additional connection to an existing file.
     pub(super) fn reader(path: &Path) -> Result<Self, LogError> {
         let file = Self::connect(path)?;
         file.connection
@@ -193,7 +194,7 @@ impl LogFile {
         let purged: Option<Position> = self.fact("purged")?;
         let read = |source| LogError::Read { path: self.path.clone(), source };
         let last = self.last().map_err(read)?.filter(|last| {
-            // Rows that were purged and not deleted yet are not the log.
+            // Purged rows that are not deleted yet are not part of the log.
             purged.is_none_or(|purged| last.index > purged.index)
         });
         Ok(Head {
@@ -231,7 +232,7 @@ impl LogFile {
         self.understood(key, text)
     }
 
-    /// What text in the file means.
+    /// Decodes a JSON value stored under `key`.
     pub(super) fn understood<T: DeserializeOwned>(
         &self,
         key: &'static str,
@@ -244,7 +245,7 @@ impl LogFile {
         })
     }
 
-    /// Does what has no function of its own here.
+    /// Runs arbitrary queries and attaches the path to their error.
     pub(super) fn ask<T>(
         &self,
         work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
@@ -252,7 +253,7 @@ impl LogFile {
         work(&self.connection).map_err(|source| LogError::Read { path: self.path.clone(), source })
     }
 
-    /// Who wrote the entry at `index`. Its text, which may be long, stays where it is.
+    /// Returns the ID of the entry at `index` without loading its body.
     pub(super) fn id_at(&self, index: u64) -> rusqlite::Result<Option<Position>> {
         self.connection
             .prepare_cached("SELECT term, node FROM log WHERE idx = ?1")?
@@ -262,7 +263,7 @@ impl LogFile {
             .optional()
     }
 
-    /// Entries from `from` on and before `to`.
+    /// Returns the entries in `from..to`.
     pub(super) fn entries(&self, from: u64, to: u64) -> Result<Vec<Entry>, ReadError> {
         let mut query = self
             .connection
@@ -285,7 +286,7 @@ impl LogFile {
         Ok(found)
     }
 
-    /// Does `work` as one transaction that is safe from a power cut when this returns.
+    /// Runs `work` in one transaction, which is durable when this returns.
     pub(super) fn transact(
         &self,
         work: impl FnOnce(&Self) -> rusqlite::Result<()>,
@@ -294,7 +295,7 @@ impl LogFile {
         run("BEGIN")?;
         let done = work(self).and_then(|()| run("COMMIT"));
         if done.is_err() {
-            // Fails where SQLite has done so itself.
+            // Fails if SQLite has already rolled back.
             drop(run("ROLLBACK"));
         }
         done
@@ -321,7 +322,7 @@ impl LogFile {
             .map(drop)
     }
 
-    /// Deletes all entries from `from` on.
+    /// Deletes all entries at or after `from`.
     pub(super) fn delete_from(&self, from: u64) -> rusqlite::Result<()> {
         self.connection
             .prepare_cached("DELETE FROM log WHERE idx >= ?1")?
@@ -329,7 +330,7 @@ impl LogFile {
             .map(drop)
     }
 
-    /// Deletes some of the entries before `before`; says whether more are left.
+    /// Deletes a limited number of entries before `before`. Returns whether more may remain.
     pub(super) fn delete_some_before(&self, before: u64) -> rusqlite::Result<bool> {
         let deleted = self
             .connection
@@ -340,8 +341,7 @@ impl LogFile {
         Ok(deleted as u64 == TRASH_ROWS)
     }
 
-    /// Copies what is in the write-ahead log into the file, as far as nobody is in the way; gives the pages
-    /// that are in the write-ahead log and those of them that were copied.
+    /// Runs a passive checkpoint. Returns the pages in the write-ahead log and the pages copied.
     pub(super) fn checkpoint(&self) -> rusqlite::Result<(i64, i64)> {
         self.connection
             .query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| Ok((row.get(1)?, row.get(2)?)))
@@ -357,12 +357,12 @@ fn entry_columns(row: &rusqlite::Row<'_>) -> rusqlite::Result<(Position, i64, St
     Ok((position, row.get(3)?, row.get(4)?))
 }
 
-/// A bound of a range: no index is greater than SQLite's greatest number.
+/// Clamps a range bound to SQLite's largest integer.
 fn bound(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
 }
 
-/// SQLite knows signed numbers only; the bits are what counts (an identity uses all of them).
+/// SQLite has only signed integers. The cast preserves all 64 bits, which server IDs need.
 fn signed(number: u64) -> i64 {
     number.cast_signed()
 }

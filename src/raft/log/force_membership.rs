@@ -1,4 +1,4 @@
-//! Writes into the log of a server that does not run who votes from now on.
+//! Rewrites the membership in the log of a stopped server, for a forced recovery.
 
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -9,24 +9,24 @@ use super::Text;
 use super::file::{LogError, LogFile, Row};
 use crate::format::{Ballot, Circle, EntryKind, Position};
 
-/// Under what those stand that are not listened to any more …
+/// Metadata key of the removed servers.
 pub(super) const LOST: &str = "lost";
-/// … and of those who is told so.
+/// Metadata key of the removed servers that are fenced when they call.
 pub(super) const TOLD: &str = "lost.told";
 
-/// Servers that are not listened to any more: the cluster went on without them.
+/// Servers removed by a forced recovery. Their RPCs are rejected.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Lost {
     pub(crate) ids: BTreeSet<u64>,
-    /// Those that are told when they call.
+    /// The subset that is fenced when it calls.
     pub(crate) told: BTreeSet<u64>,
 }
 
-/// The log of one that is left when others are gone.
+/// The log of a stopped server, opened for recovery.
 #[derive(Debug)]
 pub(crate) struct Left {
     file: LogFile,
-    /// Its identity.
+    /// Server ID.
     pub(crate) node: u64,
     last: Position,
     term: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Left {
 }
 
 impl Left {
-    /// Opens it; nothing when it has no entry, and so no cluster.
+    /// Opens the log. Returns `None` if it is empty, which means that the server has no cluster.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, LogError> {
         let (file, head) = LogFile::open(path)?;
         let Some(last) = head.last.or(head.purged).map(Position::from) else { return Ok(None) };
@@ -42,32 +42,32 @@ impl Left {
         Ok(Some(Self { file, node: head.node, last, term, lost: head.lost }))
     }
 
-    /// The index of its last entry.
     pub(crate) fn last_index(&self) -> u64 {
         self.last.index
     }
 
-    /// The last membership in it, and at which index.
+    /// Returns the last membership entry and its index.
     pub(crate) fn circle(&self) -> Result<Option<(u64, Circle)>, LogError> {
         self.file.circle()
     }
 
-    /// Makes `circle` the membership, as if a quorum had agreed, after a copy of the log was made beside it. `lost` may come back
-    /// and believe that the cluster is theirs: they are not listened to.
+    /// Backs up the log to `copy`, then appends `membership` without a quorum. The servers in
+    /// `lost` are rejected from then on, because they may return and claim the cluster.
     pub(crate) fn go_on(
         &self,
         circle: &Circle,
         lost: &BTreeSet<u64>,
         copy: &Path,
     ) -> Result<(), LogError> {
-        // In a term of its own: nobody else has an entry in that place.
+        // Use a new term, so that no other server has an entry with the same ID.
         let (term, node) = (self.term.saturating_add(1), self.node);
         let position = Position { term, node, index: self.last.index.saturating_add(1) };
         let text = Text::Own(serde_json::to_string(circle).unwrap_or_default());
         let row = Row { position, kind: EntryKind::Membership, text };
         let with = |known: &BTreeSet<u64>| known.union(lost).copied().collect::<BTreeSet<u64>>();
         let (ids, told) = (with(&self.lost.ids), with(&self.lost.told));
-        // There is more in it than others may read. SQLite takes a file that is empty.
+        // Create the file first to set mode 0600, because the log contains secrets. SQLite accepts
+        // an empty file.
         let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(copy);
         made.map_err(|source| LogError::Create { path: copy.to_owned(), source })?;
         self.file.ask(|file| file.execute("VACUUM INTO ?1", [copy.to_string_lossy()]))?;

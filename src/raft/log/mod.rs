@@ -1,7 +1,8 @@
-//! The log: its newest part in memory, all of it in `raft.db`.
+//! The Raft log: recent entries in memory, all entries in `raft.db`.
 //!
-//! An entry is in memory from the moment it is appended, so replication and the state machine never wait for
-//! the disk; that it is safe is told by its callback. Nothing is taken out of memory before it is written.
+//! An entry is in memory as soon as it is appended, so replication and the state machine never wait
+//! for the disk. Its callback reports when it is durable. Entries are evicted from memory only
+//! after they are written.
 
 mod checkpoint;
 mod file;
@@ -28,15 +29,15 @@ use super::batch::Batch;
 use super::format::entry_text;
 use super::types::{Entry, LogId, Types, Vote};
 
-/// How many written entries are kept in memory for followers and the state machine …
+/// Maximum written entries cached for followers and the state machine.
 const KEPT_ENTRIES: usize = 1024;
-/// … unless they are longer than this together.
+/// Maximum total size of the cached entries.
 const KEPT_BYTES: usize = 2 << 20;
 
-/// How long entries that are sent together may be.
+/// Size limit of the entries in one `AppendEntries` message.
 const SENT_BYTES: usize = 512 << 10;
 
-/// The log of one server. Clones are the same log.
+/// A server's log. Cheap to clone; clones share state.
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
@@ -44,11 +45,11 @@ pub(crate) struct LogStore {
 
 #[derive(Debug)]
 struct Shared {
-    /// What is known of the log without asking the disk. Held for moments only.
+    /// In-memory view of the log. Never held across an await.
     view: Mutex<View>,
-    /// None in memory only.
+    /// `None` for an in-memory log.
     disk: Option<OnDisk>,
-    /// Whether a test holds it while its server is away.
+    /// Whether a test keeps this in-memory log across server restarts.
     is_held: bool,
     node: u64,
     lost: Lost,
@@ -57,11 +58,11 @@ struct Shared {
 #[derive(Debug)]
 struct OnDisk {
     writer: Writer,
-    /// For entries that have left memory.
+    /// Reads entries that were evicted from memory.
     reader: Mutex<LogFile>,
 }
 
-/// The log as it will be when all that was asked for is written.
+/// The log as it will be once all queued writes complete.
 #[derive(Debug, Default)]
 struct View {
     entries: BTreeMap<u64, Entry>,
@@ -73,17 +74,17 @@ struct View {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each change of what is behind these locks is whole before anything in it can panic.
+    // Poisoning is harmless: each update completes before anything can panic.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LogStore {
-    /// A log that is kept nowhere, of a server with a fresh identity.
+    /// Returns an in-memory log with a new server ID.
     pub(crate) fn in_memory() -> Self {
         Self::without_disk(stead_sys::ids::random_u64(), false)
     }
 
-    /// The same, of a test that holds it while its server is away.
+    /// Returns an in-memory log that a test keeps across server restarts.
     #[cfg(test)]
     pub(crate) fn held(node: u64) -> Self {
         Self::without_disk(node, true)
@@ -94,7 +95,7 @@ impl LogStore {
         Self { shared: Arc::new(Shared { view, disk: None, is_held, node, lost }) }
     }
 
-    /// Opens or makes the log in `path`.
+    /// Opens or creates the log at `path`.
     pub(crate) fn open(path: &Path) -> Result<Self, LogError> {
         let (file, head) = LogFile::open(path)?;
         let reader = LogFile::reader(path)?;
@@ -113,31 +114,32 @@ impl LogStore {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// The identity of the server whose log it is.
+    /// Returns the ID of the server that owns the log.
     pub(crate) fn node(&self) -> u64 {
         self.shared.node
     }
 
-    /// Who is not listened to any more: the cluster went on without them.
+    /// Returns the servers removed by a forced recovery.
     pub(crate) fn lost(&self) -> &Lost {
         &self.shared.lost
     }
 
-    /// Whether it outlives its server, so that others may count on it. Its commands need a text.
+    /// Returns whether the log outlives its server, so that it can be replicated. Its commands then
+    /// need a JSON encoding.
     pub(crate) fn is_kept(&self) -> bool {
         self.shared.disk.is_some() || self.shared.is_held
     }
 
-    /// Whether the log can be written.
+    /// Returns whether the log is writable.
     pub(crate) fn disk(&self) -> DiskState {
         self.shared.disk.as_ref().map_or(DiskState::Good, |disk| disk.writer.disk())
     }
 
-    /// Completes when the log cannot be written.
+    /// Completes when the log becomes unwritable.
     pub(crate) async fn failed(&self) {
         if let Some(disk) = &self.shared.disk {
             let mut state = disk.writer.follow_disk();
-            // Ends only with the log.
+            // The sender is dropped only with the log.
             if state.wait_for(|state| *state != DiskState::Good).await.is_ok() {
                 return;
             }
@@ -145,7 +147,7 @@ impl LogStore {
         std::future::pending::<()>().await;
     }
 
-    /// Writes what is left to write and closes the file.
+    /// Flushes pending writes and closes the file.
     pub(crate) async fn close(&self) {
         if let Some(disk) = &self.shared.disk {
             let committed = lock(&self.shared.view).committed;
@@ -154,12 +156,12 @@ impl LogStore {
         }
     }
 
-    /// How many transactions and entries were written since the start: for benchmarks.
+    /// Returns the transactions and entries written since startup.
     pub(crate) fn written(&self) -> (u64, u64) {
         self.shared.disk.as_ref().map(|disk| disk.writer.written()).unwrap_or_default()
     }
 
-    /// Waits for `request` to be safe. In memory all is as safe as it gets.
+    /// Queues a request and waits until it is durable. Returns immediately for an in-memory log.
     async fn done(
         &self,
         request: impl FnOnce(tokio::sync::oneshot::Sender<io::Result<()>>) -> Request,
@@ -170,26 +172,26 @@ impl LogStore {
         receiver.await.map_err(|_| io::Error::other("the writer of raft.db has stopped"))?
     }
 
-    /// The last entry.
+    /// Returns the ID of the last entry.
     pub(crate) fn last(&self) -> Option<LogId> {
         lock(&self.shared.view).last
     }
 
-    /// Whom this server voted for, or follows.
+    /// Returns the stored vote.
     pub(crate) fn vote(&self) -> Option<Vote> {
         lock(&self.shared.view).vote
     }
 
-    /// Who votes, as the last entry about that has it, and which entry that is.
+    /// Returns the index and the voters of the last membership entry.
     pub(crate) fn voters(&self) -> io::Result<Option<(u64, BTreeSet<u64>)>> {
         let Some(disk) = &self.shared.disk else { return Ok(None) };
         let found = lock(&disk.reader).circle().map_err(io::Error::other)?;
         Ok(found.map(|(index, circle)| (index, circle.voters.into_iter().flatten().collect())))
     }
 
-    /// Who wrote the entry at `index`; none where that is not known any more.
+    /// Returns the ID of the entry at `index`, or `None` if it is purged or absent.
     pub(crate) async fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
-        // What is purged may still be on the disk, with ends that nobody agreed on.
+        // Purged rows may still be on disk, including uncommitted ones.
         let purged = lock(&self.shared.view).purged;
         if purged.is_some_and(|purged| index <= purged.index) {
             return Ok(None);
@@ -215,8 +217,8 @@ impl LogStore {
         Ok(found)
     }
 
-    /// The last entry of each leader between `first` and `last`, oldest first: leaders follow each other, so where one ends is
-    /// found by halves.
+    /// Returns the last log ID of each leader between `first` and `last`, oldest first. Each
+    /// leader's entries are contiguous, so binary search finds the boundaries.
     fn ends_of_leaders(&self, first: LogId, last: LogId) -> io::Result<Vec<LogId>> {
         let (mut ends, mut first) = (Vec::new(), first);
         loop {
@@ -261,7 +263,7 @@ impl View {
         }
     }
 
-    /// Forgets the oldest of those that are written.
+    /// Evicts the oldest written entries until the cache is within its limits.
     fn trim(&mut self, written: u64) {
         while self.entries.len() > KEPT_ENTRIES || self.bytes > KEPT_BYTES {
             let Some(first) = self.entries.first_entry().filter(|e| *e.key() <= written) else {
@@ -277,7 +279,7 @@ impl View {
     }
 }
 
-/// About what an entry takes in memory until it is applied.
+/// Estimates an entry's memory use until it is applied.
 pub(crate) fn length(entry: &Entry) -> usize {
     match &entry.payload {
         openraft::EntryPayload::Normal(batch) => 2 * batch.text().len() + 256,
@@ -287,7 +289,7 @@ pub(crate) fn length(entry: &Entry) -> usize {
 
 fn row_of(entry: &Entry) -> Row {
     let (kind, text) = match &entry.payload {
-        // The text is shared, not copied: it may be long.
+        // Share the JSON instead of copying it, because it may be large.
         openraft::EntryPayload::Normal(batch) => {
             (super::format::EntryKind::Commands, Text::Batch(batch.clone()))
         }
@@ -299,7 +301,7 @@ fn row_of(entry: &Entry) -> Row {
     Row { position: entry.log_id.into(), kind, text }
 }
 
-/// The text of an entry.
+/// JSON body of an entry.
 #[derive(Debug)]
 enum Text {
     Batch(Batch),
@@ -340,7 +342,8 @@ impl RaftLogReader<Types> for LogStore {
         self.read(from, to).await
     }
 
-    /// What one message to a follower carries: as much as a slow way takes in a moment.
+    /// Returns the entries for one message to a follower, limited so that a slow link transfers
+    /// them quickly.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
@@ -385,13 +388,13 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let ballot = vote.into();
         self.done(|done| Request::Vote(ballot, done)).await?;
-        // Readers learn of it only once it is safe.
+        // Readers see the vote only once it is durable.
         lock(&self.shared.view).vote = Some(*vote);
         Ok(())
     }
 
-    /// Remembered, and written when the log is closed or grown by much: replay after a crash begins a little
-    /// earlier, and costs no sync at each commit.
+    /// Cached in memory, and written on close or every few thousand entries. This avoids an fsync
+    /// per commit, and a crash only makes the stored value slightly old.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         lock(&self.shared.view).committed = committed;
         if let Some(disk) = &self.shared.disk {
@@ -434,7 +437,7 @@ impl RaftLogStorage<Types> for LogStore {
         {
             let mut view = lock(&self.shared.view);
             view.keep(..next);
-            // Nothing is cut off a log that is shorter.
+            // Truncating beyond the end changes nothing.
             if view.last.is_some_and(|known| known.index >= next) {
                 view.last = last.or(view.purged);
             }

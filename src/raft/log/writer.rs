@@ -1,8 +1,8 @@
-//! The one writer of `raft.db`: takes all that waits, writes it in one transaction, and tells everybody.
-//! While it syncs, the next ones gather: the more there is to do, the more each sync carries.
+//! The single writer of `raft.db`. It writes all queued requests in one transaction and then
+//! notifies their callers. New requests queue during the fsync, so batches grow with the load.
 //!
-//! A full disk is waited out: openraft takes an error for the end of this server, and all that is wrong is that
-//! somebody has to make room.
+//! The writer retries while the disk is full. openraft treats a storage error as fatal, but a full
+//! disk only needs an operator to free space.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,45 +21,47 @@ use super::{LogError, lock};
 use crate::format::{Ballot, Position};
 use crate::types::{LogId, Types};
 
-/// Requests that are written together at most.
+/// Maximum requests per transaction.
 const BATCH: usize = 1024;
-/// After how many entries the last committed one is written again.
+/// Entries between writes of the committed log ID.
 const COMMITTED_EVERY: u64 = 4096;
 
-/// How long to wait before another try on a full disk.
+/// Delay between attempts on a full or failing disk.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// A writer that waits for each answer is back within this time. Waking this thread for it takes a fifth of each write in a virtual
-/// machine (`benches/api.rs`), so after a lone command that came so soon the next is awaited awake, as InnoDB's log writer does. A
-/// crowd shares that cost, and needs the processor.
+/// Time the thread spins after a single-command batch that arrived within the same time.
+///
+/// A sequential client returns this quickly, and waking the thread costs a fifth of each write in a
+/// virtual machine (`benches/api.rs`). InnoDB's log writer does the same. Larger batches amortize
+/// the wake-up and need the CPU.
 const SOON: Duration = Duration::from_micros(500);
 
 type Done = oneshot::Sender<io::Result<()>>;
 
-/// What the writer is asked for, in order.
+/// A request to the writer. Requests are processed in order.
 pub(super) enum Request {
     Append(Vec<Row>, IOFlushed<Types>),
     Vote(Ballot, Done),
-    /// Deletes from this entry on.
+    /// Deletes all entries at or after this index.
     Truncate(u64, Done),
-    /// Everything up to here is the snapshot's.
+    /// Marks entries up to this one as covered by the snapshot.
     Purge(Position, Done),
     Committed(Option<LogId>),
     Close,
 }
 
-/// Whether the log can be written.
+/// Whether the log is writable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum DiskState {
     #[default]
     Good,
-    /// There is no room on it.
+    /// The disk has no free space.
     Full,
-    /// It is read-only, broken, or cannot be opened.
+    /// The disk is read-only, has I/O errors, or the file cannot be opened.
     Failing,
 }
 
-/// The writer's thread and its mailbox.
+/// Handle of the writer thread.
 #[derive(Debug)]
 pub(super) struct Writer {
     mailbox: Arc<Mailbox>,
@@ -74,7 +76,7 @@ struct Mailbox {
     disk: watch::Sender<DiskState>,
     transactions: AtomicU64,
     entries: AtomicU64,
-    /// The last committed entry and the last one that was written as such.
+    /// The latest committed log ID, and the index of the last one written.
     committed: Mutex<(Option<LogId>, u64)>,
 }
 
@@ -85,7 +87,7 @@ impl std::fmt::Debug for Mailbox {
 }
 
 impl Writer {
-    /// Starts the thread. Rows before `trash` are deleted a few at a time.
+    /// Starts the thread. Rows below `purge_before` are deleted incrementally.
     pub(super) fn start(file: LogFile, checkpoints: LogFile, trash: u64) -> Result<Self, LogError> {
         let mailbox = Arc::new(Mailbox::default());
         let checkpointer = Checkpointer::start(checkpoints)?;
@@ -102,17 +104,16 @@ impl Writer {
         self.mailbox.filled.notify_one();
     }
 
-    /// The last entry that is safe.
+    /// Returns the index of the last durable entry.
     pub(super) fn last_written(&self) -> u64 {
         self.mailbox.last_written.load(Ordering::Acquire)
     }
 
-    /// Whether it can write, or waits until it can.
     pub(super) fn disk(&self) -> DiskState {
         *self.mailbox.disk.borrow()
     }
 
-    /// The same, now and from now on.
+    /// Subscribes to changes of the disk state.
     pub(super) fn follow_disk(&self) -> watch::Receiver<DiskState> {
         self.mailbox.disk.subscribe()
     }
@@ -121,18 +122,18 @@ impl Writer {
         lock(&self.mailbox.committed).0 = committed;
     }
 
-    /// Transactions and entries since the start.
+    /// Returns the transactions and entries written since startup.
     pub(super) fn written(&self) -> (u64, u64) {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         (count(&self.mailbox.transactions), count(&self.mailbox.entries))
     }
 
-    /// Writes what waits and ends the thread.
+    /// Flushes the queue and joins the thread.
     pub(super) async fn close(&self) {
         self.push(Request::Close);
         let thread = lock(&self.thread).take();
         if let Some(thread) = thread {
-            // A thread that panicked has said so itself.
+            // A panic has already been printed by the panic hook.
             let _ended = tokio::task::spawn_blocking(move || thread.join().is_ok()).await;
         }
     }
@@ -151,7 +152,7 @@ struct Desk {
     mailbox: Arc<Mailbox>,
 }
 
-/// Who waits for a transaction.
+/// Callers and counters of one transaction.
 #[derive(Default)]
 struct Waiting {
     callbacks: Vec<IOFlushed<Types>>,
@@ -181,7 +182,7 @@ impl Desk {
                 break;
             }
             if self.checkpointer.is_behind() {
-                // Only when all of it was copied does the write-ahead log start again at its beginning.
+                // SQLite restarts the write-ahead log only after a complete checkpoint.
                 drop(self.file.checkpoint());
             }
         }
@@ -199,7 +200,7 @@ impl Desk {
     }
 
     fn write(&mut self, batch: Vec<Request>, waiting: &mut Waiting) -> rusqlite::Result<()> {
-        // Everybody who waits is known before anything can fail, so that everybody is told.
+        // Collect all callers before anything can fail, so that each one is notified.
         let closes = batch.iter().any(|request| matches!(request, Request::Close));
         let work: Vec<Work> = batch.into_iter().map(|request| waiting.note(request)).collect();
         let committed = self.due_committed();
@@ -213,14 +214,15 @@ impl Desk {
             });
             if is_changed {
                 match &written {
-                    Ok(()) => tracing::info!("raft.db is written again"),
+                    Ok(()) => tracing::info!("raft.db is writable again"),
                     Err(error) => {
-                        tracing::error!(%error, "raft.db cannot be written; it is tried again and again");
+                        tracing::error!(%error, "failed to write raft.db; retrying");
                     }
                 }
             }
             if now == DiskState::Full {
-                // A burst may have used up the write-ahead log, whose room is ours: once copied, it starts again at its beginning.
+                // A burst may have filled the preallocated write-ahead log. A checkpoint lets
+                // SQLite reuse that space.
                 drop(self.file.checkpoint());
             }
             if now == DiskState::Good || closes || self.closes_within(AGAIN) {
@@ -229,7 +231,7 @@ impl Desk {
         }
     }
 
-    /// Waits; says whether it was told to close meanwhile.
+    /// Waits for `time`. Returns true early if a `Close` request arrives.
     fn closes_within(&self, time: Duration) -> bool {
         let closes = |queue: &VecDeque<Request>| queue.iter().any(|r| matches!(r, Request::Close));
         let queue = lock(&self.mailbox.queue);
@@ -258,7 +260,7 @@ impl Desk {
         result
     }
 
-    /// The last committed entry, if it is time to write it again.
+    /// Returns the committed log ID if it is due to be written.
     fn due_committed(&self) -> Option<LogId> {
         let mut known = lock(&self.mailbox.committed);
         let committed = known.0?;
@@ -275,7 +277,7 @@ impl Desk {
             Err(error) => Err(io::Error::other(format!("raft.db: {error}"))),
         };
         if written.is_ok() {
-            // A long entry takes a page of its own, and changes the one above it.
+            // A large entry takes its own page and also changes the parent page.
             let pages = 1 + waiting.bytes as u64 / 2048;
             self.checkpointer.grew(pages);
             self.mailbox.transactions.fetch_add(1, Ordering::Relaxed);
@@ -284,8 +286,8 @@ impl Desk {
                 self.mailbox.last_written.store(last, Ordering::Release);
             }
         }
-        // openraft wants to know how far the log is written, and after a second answer in the same microsecond sleeps for a
-        // millisecond: the last one says it all.
+        // Complete only the last flush notification, which covers the earlier ones. openraft sleeps
+        // for a millisecond when it receives two within a microsecond.
         let is_notice = |callback: &IOFlushed<Types>| matches!(callback, IOFlushed::Notify(_));
         let last = waiting.callbacks.iter().rposition(is_notice);
         for (at, callback) in waiting.callbacks.into_iter().enumerate() {
@@ -294,14 +296,14 @@ impl Desk {
             }
         }
         for done in waiting.done {
-            // Nobody waits any more when openraft was stopped.
+            // The receiver is gone if openraft has stopped.
             let _gone = done.send(result()).is_err();
         }
     }
 }
 
-/// What an error says of the disk; `None` when trying again is of no use. What failed is written anew from its beginning, so a
-/// page that the kernel dropped after a failed flush is not missed.
+/// Maps an error to a disk state, or `None` if a retry cannot help. A retry rewrites the whole
+/// transaction, so pages that the kernel dropped after a failed fsync are not lost.
 fn state_of(error: &rusqlite::Error) -> Option<DiskState> {
     use rusqlite::ErrorCode::{CannotOpen, DiskFull, ReadOnly, SystemIoFailure};
     match error.sqlite_error_code()? {
@@ -311,7 +313,7 @@ fn state_of(error: &rusqlite::Error) -> Option<DiskState> {
     }
 }
 
-/// A request without those who wait for it.
+/// A request without its completion channel.
 enum Work {
     Append(Vec<Row>),
     Vote(Ballot),

@@ -1,4 +1,4 @@
-//! The calling side: openraft's requests become calls of the transport.
+//! Outbound Raft RPCs: converts openraft's requests to transport calls.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,35 +30,37 @@ use crate::log::{LogStore, length};
 use crate::members::MemberStatus;
 use crate::types::{LogId, Member, Snapshot, Types, Vote};
 
-/// How long one part of a snapshot may take.
+/// Timeout of one snapshot chunk.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a byte of an entry may take to another server: 200 kB/s is slow enough for a way between two homes.
+/// Extra timeout per byte of entries. 200 kB/s allows for a link between two home connections.
 const PER_BYTE: Duration = Duration::from_micros(5);
 
-/// The way to all other servers.
+/// Creates the RPC client for each peer.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
     pub(crate) own: u64,
     pub(crate) transport: Arc<dyn Transport>,
-    /// Knows the cluster's identity.
+    /// Source of the cluster ID.
     pub(crate) watch: Watch,
-    /// Knows where the others are now: openraft goes on with the address that a server had at first.
+    /// Source of current addresses. openraft keeps using the address that a peer had when its
+    /// client was created.
     pub(crate) members: watch::Receiver<Vec<MemberStatus>>,
     pub(crate) sendings: Sendings,
-    /// Who answers, and who does not; a change is told once.
+    /// Reachability of each peer, so that a change is logged once.
     pub(crate) reached: Reached,
-    /// Hears that the cluster goes on without this server.
+    /// Set when a peer reports that this server was removed.
     pub(crate) outcast: Arc<Outcast>,
     pub(crate) log: LogStore,
-    /// Knows what the others have.
+    /// Entries that each peer has acknowledged.
     pub(crate) acked: Acked,
 }
 
-/// Since when each server that was asked answers; none for one that did not when it was asked last. Locked for moments only.
+/// Since when each peer has been reachable, or `None` if its last RPC failed. Never held across an
+/// await.
 pub(crate) type Reached = Arc<Mutex<BTreeMap<u64, Option<Timestamp>>>>;
 
-/// How far snapshots have come that are being sent, by whom they are for: the rows that were taken, and how many there are.
+/// Rows sent and total rows of each snapshot transfer, by recipient.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sendings(Arc<Mutex<Sent>>);
 
@@ -78,7 +80,7 @@ impl Sendings {
     }
 }
 
-/// The way to one of them.
+/// RPC client for one peer.
 #[derive(Debug)]
 pub(crate) struct Client {
     network: Network,
@@ -86,18 +88,18 @@ pub(crate) struct Client {
     address: String,
 }
 
-/// Why a call gave no answer.
+/// Failure of an outbound RPC.
 #[derive(Debug, thiserror::Error)]
 enum CallError {
     #[error(transparent)]
     Transport(TransportError),
-    #[error("a request cannot be written")]
+    #[error("failed to encode the request")]
     Write(#[source] serde_json::Error),
-    #[error("an entry cannot be written")]
+    #[error("failed to encode a log entry")]
     Entry(#[source] LineError),
-    #[error("the cluster goes on without this server")]
+    #[error("this server was removed by a forced recovery")]
     GivenUp,
-    #[error("the answer cannot be read")]
+    #[error("failed to decode the response")]
     Answer(#[source] serde_json::Error),
 }
 
@@ -144,15 +146,15 @@ impl Client {
         serde_json::from_slice(&answer).map_err(CallError::Answer)
     }
 
-    /// Says when a server goes away, and when it is back.
+    /// Records the peer's reachability and logs changes.
     fn note(&self, error: Option<&TransportError>) {
         let mut reached = self.network.reached.lock().unwrap_or_else(PoisonError::into_inner);
         let known = reached.get(&self.target).copied();
         match error {
             Some(_) if known == Some(None) => return,
             None if known.flatten().is_some() => return,
-            Some(error) => tracing::warn!(%error, "a server is away"),
-            None if known.is_some() => tracing::info!(server = self.target, "a server is back"),
+            Some(error) => tracing::warn!(%error, "peer server is unreachable"),
+            None if known.is_some() => tracing::info!(server = self.target, "peer server is reachable again"),
             None => {}
         }
         reached.insert(self.target, error.is_none().then(|| Timestamp(clock::unix_nanos())));
@@ -191,7 +193,7 @@ impl Client {
             rows += part.rows.len() as u64;
             let answer: PartTaken = self.call(RpcKind::Snapshot, part, PART_TIMEOUT).await?;
             told(rows);
-            // A vote before the end: the other follows somebody newer.
+            // A vote before the last chunk means that the peer follows a newer leader.
             if is_last || answer.vote.is_some() {
                 return Ok(answer);
             }
@@ -255,7 +257,7 @@ impl RaftNetworkV2<Types> for Client {
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            // Dropping it leaves parts at the other side, which the next sending replaces.
+            // Cancelling leaves a partial snapshot on the peer, which the next transfer replaces.
             sent = self.send_snapshot(vote, snapshot) => match sent {
                 Ok(taken) => Ok(SnapshotResponse::new(taken.vote.map_or(vote, Vote::from))),
                 Err(error) => Err(RPCError::from(error).into()),

@@ -1,7 +1,8 @@
-//! Whether a leader and this server have one history.
+//! Detects that this server's log has diverged from the leader's.
 //!
-//! Raft trusts that no disk forgets. One does when a machine is put back to a snapshot, or gets the files of a backup: then it lacks
-//! what it told others to be safe, and they may have counted on it. Whoever notices takes no part any more.
+//! Raft assumes that a disk never loses synced data. That assumption breaks when a machine is
+//! restored from a VM snapshot or a file backup. The server then lacks entries that it acknowledged
+//! and that the leader may have counted. The server that detects a divergence fences itself.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,15 +14,15 @@ use crate::fencing::Why;
 use crate::log::LogStore;
 use crate::types::{LogId, Types, Vote};
 
-/// What other servers have for sure, as they told this one since it leads. Locked for moments only.
+/// The last entry that each peer acknowledged to this leader. Never held across an await.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Acked(Arc<Mutex<Known>>);
 
-/// By server, under which leader, and up to which entry.
+/// By server ID: the leader's vote and the last acknowledged entry.
 type Known = BTreeMap<u64, (Vote, LogId)>;
 
 impl Acked {
-    /// The last entry that a server told the leader of `vote` to have.
+    /// Returns the last entry that `server` acknowledged to the leader with `vote`.
     pub(super) fn by(&self, server: u64, vote: &Vote) -> Option<LogId> {
         let acked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         acked.get(&server).filter(|(by, _)| by == vote).map(|(_, last)| *last)
@@ -37,7 +38,8 @@ impl Acked {
     }
 }
 
-/// What is wrong when a leader sends `request`, who knows that this server has all up to `known` and has all up to `leads` itself.
+/// Returns the reason to fence this server, if `request` reveals a rolled-back disk. The leader
+/// sends the last entry that this server acknowledged, and its own last entry.
 pub(super) async fn fault(
     log: &LogStore,
     applied: Option<LogId>,
@@ -49,14 +51,14 @@ pub(super) async fn fault(
     if known.is_some_and(|known| !has(known)) {
         return Ok(Some(Why::Older));
     }
-    // What is applied was agreed on, so every leader has it …
+    // Applied entries are committed, so every later leader must have them.
     if leads
         .zip(applied)
         .is_some_and(|(leads, applied)| lacks(request.vote.leader_id.term, leads, applied))
     {
         return Ok(Some(Why::Newer));
     }
-    // … and if the newest of it fits, all before does.
+    // If the newest applied entry in the request matches, all earlier ones do too.
     let is_applied = |id: &LogId| applied.is_some_and(|applied| applied.index >= id.index);
     let sent = request.entries.iter().map(|entry| entry.log_id);
     let newest = request.prev_log_id.into_iter().chain(sent).rfind(is_applied);
@@ -65,8 +67,9 @@ pub(super) async fn fault(
     Ok(own.is_some_and(|own| own != newest).then_some(Why::Newer))
 }
 
-/// ◆ Whether the leader of `term`, who had all up to `leads` when it spoke, lacks what is `applied` here. What it wrote itself since
-/// then may have come first: its signs of life go another way.
+/// Returns whether the leader of `term`, whose log ended at `leader_last`, lacks the entry
+/// `applied`. Entries of its own term do not count: heartbeats travel separately, so later appends
+/// can overtake them.
 fn lacks(term: u64, leads: LogId, applied: LogId) -> bool {
     applied.leader_id.term < term && leads.index < applied.index
 }
@@ -97,8 +100,8 @@ mod tests {
 
     #[test]
     fn a_leader_lacks_only_what_others_wrote_before_it() {
-        assert!(lacks(4, id(4, 7), id(3, 9)), "its disk is older than it was");
-        assert!(!lacks(4, id(4, 7), id(4, 9)), "it has written more since it said this");
+        assert!(lacks(4, id(4, 7), id(3, 9)), "the leader's disk was rolled back");
+        assert!(!lacks(4, id(4, 7), id(4, 9)), "the leader appended more after sending this");
         assert!(!lacks(4, id(4, 10), id(3, 9)));
     }
 }

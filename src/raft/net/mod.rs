@@ -1,4 +1,5 @@
-//! Calls between servers. What carries them is lent by the agent; what they say is ours.
+//! Raft RPCs between servers. This module defines the messages, and the agent supplies the
+//! transport.
 
 mod client;
 mod divergence;
@@ -15,23 +16,23 @@ pub(crate) use divergence::Acked;
 use futures::future::BoxFuture;
 pub(crate) use serve::{Desk, serve};
 
-/// What a call asks for. Each may have its own path or stream.
+/// Type of a Raft RPC. A transport may use a separate path or stream for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RpcKind {
-    /// Take these entries; also a leader's sign of life.
+    /// `AppendEntries`, which also serves as the heartbeat.
     Append,
-    /// Vote for me.
+    /// `RequestVote`.
     Vote,
-    /// Would you vote for me?
+    /// `PreVote`: checks whether an election could succeed, without raising the term.
     PreVote,
-    /// Take a part of this snapshot.
+    /// One chunk of `InstallSnapshot`.
     Snapshot,
-    /// Become the leader.
+    /// Makes the recipient start an election immediately.
     TransferLeader,
 }
 
 impl RpcKind {
-    /// Its name in a path.
+    /// Returns the name used in RPC paths.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Append => "append",
@@ -42,7 +43,7 @@ impl RpcKind {
         }
     }
 
-    /// The kind of that name.
+    /// Parses a name returned by [`RpcKind::as_str`].
     pub fn named(name: &str) -> Option<Self> {
         [Self::Append, Self::Vote, Self::PreVote, Self::Snapshot, Self::TransferLeader]
             .into_iter()
@@ -50,35 +51,36 @@ impl RpcKind {
     }
 }
 
-/// Why a call was not answered.
+/// Failure of a Raft RPC.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
-    /// The other server could not be reached.
-    #[error("server {target} at `{address}`: not reached: {reason}")]
+    /// The target could not be reached.
+    #[error("server {target} at `{address}` is unreachable: {reason}")]
     Unreachable {
-        /// Which server.
+        /// ID of the target.
         target: u64,
-        /// Where it was looked for.
+        /// Address that was dialed.
         address: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// It was reached and refused: another server, another cluster, or no understanding.
-    #[error("server {target} at `{address}`: refused: {reason}")]
+    /// The target rejected the RPC: wrong server, wrong cluster or malformed message.
+    #[error("server {target} at `{address}` rejected the call: {reason}")]
     Refused {
-        /// Which server.
+        /// ID of the target.
         target: u64,
-        /// Where it was looked for.
+        /// Address that was dialed.
         address: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Carries calls to other servers. The agent's is HTTP/2 with mutual TLS; tests call directly.
+/// Carries Raft RPCs to other servers. The agent uses HTTP/2 with mutual TLS, and tests call
+/// directly.
 pub trait Transport: Send + Sync + fmt::Debug + 'static {
-    /// Calls `target` at `address` and gives what its [`super::RaftHandle::handle_rpc`] answered. It must give
-    /// up after `timeout`.
+    /// Sends an RPC to `target` at `address` and returns the result of its
+    /// [`super::RaftHandle::handle_rpc`]. Must fail after `timeout`.
     fn call(
         &self,
         target: u64,
@@ -89,7 +91,7 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 }
 
-/// A transport that reaches nobody, for a server that is alone.
+/// A transport that fails every call, for a single server.
 #[derive(Debug, Clone, Copy)]
 pub struct Unconnected;
 

@@ -1,4 +1,4 @@
-//! The answering side.
+//! Inbound Raft RPCs.
 
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ use crate::log::LogStore;
 use crate::members;
 use crate::types::{LogId, Openraft, Snapshot, Types, Vote};
 
-/// What is needed to answer.
+/// State needed to handle Raft RPCs.
 #[derive(Debug)]
 pub(crate) struct Desk {
     pub(crate) own: u64,
@@ -32,10 +32,10 @@ pub(crate) struct Desk {
     pub(crate) watch: Watch,
     log: LogStore,
     outcast: Arc<Outcast>,
-    /// A snapshot on its way here. Held while a part is added and while the whole is installed, so that two
-    /// senders cannot mix.
+    /// The snapshot being received. Held while a chunk is added and during installation, so that
+    /// two senders cannot interleave.
     incoming: Mutex<Option<Incoming>>,
-    /// When a leader was heard of last. Locked for moments only.
+    /// Time of the last message from a leader. Never held across an await.
     heard: std::sync::Mutex<Instant>,
 }
 
@@ -50,7 +50,7 @@ impl Desk {
         Self { own, raft, watch, log, outcast, incoming: Mutex::default(), heard }
     }
 
-    /// How long ago a leader was heard of; since the start when none was.
+    /// Returns the time since the last message from a leader, or since startup if there was none.
     pub(crate) fn silence(&self) -> Duration {
         clock::monotonic() - *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,22 +66,23 @@ impl Desk {
         wire::open::<T>(body, self.own, cluster, is_member, self.log.lost()).map(|one| one.body)
     }
 
-    /// Whether what this server has may count: its history is the leader's.
+    /// Fails if this server is fenced because its log diverged.
     fn check_standing(&self) -> Result<(), RpcError> {
         let barred = self.outcast.why().filter(|why| why.is_barred());
         barred.map_or(Ok(()), |why| Err(RpcError::Barred(why.text())))
     }
 
-    /// Entries of a leader who has the same history.
+    /// Decodes an `AppendEntries` request and checks it for divergence.
     async fn appended(&self, body: &[u8]) -> Result<AppendEntriesRequest<Types>, RpcError> {
         let append = self.open::<Append>(body)?;
         let leader = (append.known.map(LogId::from), append.last.map(LogId::from));
         let request = append.into_request().map_err(malformed_entry)?;
         let applied = self.raft.metrics().borrow_watched().last_applied;
-        // What cannot be read is found out when it is written.
+        // A read error surfaces when the entries are written.
         let fault =
             divergence::fault(&self.log, applied, leader, &request).await.unwrap_or_default();
-        // One that was replaced lacks what was agreed on since, and is told so, by its vote. Asked last: it may be replaced just now.
+        // A deposed leader legitimately lacks later entries, and is rejected by its vote instead.
+        // Check this last, because it may be deposed during the call.
         let newest = self.log.vote().map(|vote| vote.leader_id);
         let is_replaced = newest.is_some_and(|newest| newest > request.vote.leader_id);
         if let Some(why) = fault.filter(|_| !is_replaced) {
@@ -91,7 +92,7 @@ impl Desk {
     }
 }
 
-/// Answers a call of another server.
+/// Handles a Raft RPC from another server.
 pub(crate) async fn serve(desk: &Desk, kind: RpcKind, body: &[u8]) -> Result<Bytes, RpcError> {
     match answer(desk, kind, body).await {
         Err(RpcError::Lost { told: true, .. }) => Ok(Bytes::from_static(wire::GIVEN_UP)),

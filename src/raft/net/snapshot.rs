@@ -1,4 +1,4 @@
-//! A snapshot on its way: rows in parts of about a megabyte, so that neither side holds it twice.
+//! Snapshot transfer in chunks of about a megabyte, so that neither side holds two copies.
 
 use stead_model::StoredRow;
 use stead_state::{State, Table};
@@ -8,10 +8,10 @@ use crate::error::RpcError;
 use crate::format::{Ballot, SnapshotHead};
 use crate::types::{Snapshot, SnapshotMeta, Vote};
 
-/// About how long a part is.
+/// Approximate size of a chunk.
 const PART_BYTES: usize = 1 << 20;
 
-/// The parts of a snapshot, one after another.
+/// Splits a snapshot into chunks.
 pub(super) struct Parts<'a> {
     vote: Ballot,
     sending: u64,
@@ -51,7 +51,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Parts that have come so far.
+/// A snapshot assembled from the chunks received so far.
 #[derive(Debug)]
 pub(super) struct Incoming {
     sending: u64,
@@ -59,7 +59,7 @@ pub(super) struct Incoming {
     state: State,
 }
 
-/// Adds a part; gives the snapshot when it was the last.
+/// Adds a chunk. Returns the snapshot after the last one.
 pub(super) fn take(
     incoming: &mut Option<Incoming>,
     part: Part,
@@ -75,7 +75,7 @@ pub(super) fn take(
     }
     so_far.next = so_far.next.saturating_add(1);
     for StoredRow(table, key, value) in part.rows {
-        // A newer server may have tables that this one does not know.
+        // A newer server may send tables that this version does not have.
         let Some(table) = Table::named(&table) else { continue };
         so_far
             .state

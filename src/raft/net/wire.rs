@@ -1,4 +1,4 @@
-//! What servers say to each other, as JSON: entries travel as the text they have in the log.
+//! JSON messages of the Raft RPCs. Entries are sent in the same encoding as in the log.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
@@ -14,22 +14,22 @@ use crate::format::{Ballot, FORMAT, Line, LineError, Position, SnapshotHead};
 use crate::log::Lost;
 use crate::types::{LogId, Types, Vote};
 
-/// The answer to a server that the cluster goes on without, whatever it asks.
+/// Response to any RPC from a server that a forced recovery removed.
 pub(super) const GIVEN_UP: &[u8] = b"\"given up\"";
 
-/// Who calls whom.
+/// Addressing header of every RPC.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Envelope<T> {
     pub(super) format: u32,
-    /// The caller's cluster, once it knows.
+    /// The caller's cluster ID, once it has one.
     pub(super) cluster: Option<String>,
     pub(super) from: u64,
     pub(super) to: u64,
     pub(super) body: T,
 }
 
-/// Checks that a call is meant for this server of this cluster, and gives what it says. A server that `is_member` may have
-/// another name for it for a moment: the first to restore a snapshot has that one's.
+/// Checks that an RPC is for this server and cluster, and decodes it. A member may briefly have a
+/// different cluster ID, because the first server to restore a snapshot adopts the snapshot's ID.
 pub(super) fn open<T: DeserializeOwned>(
     bytes: &[u8],
     own: u64,
@@ -37,7 +37,7 @@ pub(super) fn open<T: DeserializeOwned>(
     is_member: impl FnOnce(u64) -> bool,
     lost: &Lost,
 ) -> Result<Envelope<T>, RpcError> {
-    // First what every format has, then the rest.
+    // Decode the version-independent envelope before the body.
     let head: Envelope<&RawValue> = parse_borrowed(bytes)?;
     if head.format != FORMAT {
         return Err(RpcError::Format { found: head.format });
@@ -63,17 +63,17 @@ fn parse_borrowed(bytes: &[u8]) -> Result<Envelope<&RawValue>, RpcError> {
     serde_json::from_slice(bytes).map_err(|source| RpcError::Malformed { source })
 }
 
-/// Entries from a leader.
+/// `AppendEntries` request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Append {
     vote: Ballot,
     previous: Option<Position>,
     committed: Option<Position>,
     entries: Vec<Line>,
-    /// The last entry that the leader knows the other to have; earlier versions do not say it.
+    /// The last entry that the recipient acknowledged. Absent on older servers.
     #[serde(default)]
     pub(super) known: Option<Position>,
-    /// The last entry that the leader has itself; earlier versions do not say it.
+    /// The leader's own last entry. Absent on older servers.
     #[serde(default)]
     pub(super) last: Option<Position>,
 }
@@ -104,7 +104,7 @@ impl Append {
     }
 }
 
-/// What became of entries.
+/// `AppendEntries` response.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Appended {
     All,
@@ -135,7 +135,7 @@ impl From<Appended> for AppendEntriesResponse<Types> {
     }
 }
 
-/// A wish to be voted for.
+/// `RequestVote` or `PreVote` request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct AskVote {
     vote: Ballot,
@@ -162,7 +162,7 @@ impl From<AskVote> for VoteRequest<Types> {
     }
 }
 
-/// A vote, or not.
+/// `RequestVote` or `PreVote` response.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct GiveVote {
     vote: Ballot,
@@ -186,7 +186,7 @@ impl From<GiveVote> for VoteResponse<Types> {
     }
 }
 
-/// A leader that wants another to lead.
+/// Request to take over leadership.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Transfer {
     from: Ballot,
@@ -210,7 +210,7 @@ impl From<Transfer> for TransferLeaderRequest<Types> {
     }
 }
 
-/// What became of a transfer: empty when it goes on, else why not.
+/// Response to a leadership transfer: started, or the reason why not.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Transferred {
     Begun,
@@ -218,18 +218,18 @@ pub(super) enum Transferred {
     NotFlushed { expected: Option<Position>, actual: Option<Position> },
 }
 
-/// A part of a snapshot: rows, and at the end what they are together.
+/// One chunk of a snapshot. The last one carries the trailer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Part {
     pub(super) vote: Ballot,
-    /// Tells one sending from another.
+    /// Random ID of the transfer.
     pub(super) sending: u64,
     pub(super) number: u32,
     pub(super) rows: Vec<StoredRow>,
     pub(super) end: Option<PartEnd>,
 }
 
-/// The end of a snapshot.
+/// Snapshot metadata, sent with the last chunk.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct PartEnd {
     pub(super) head: SnapshotHead,
@@ -237,7 +237,7 @@ pub(super) struct PartEnd {
     pub(super) tables: Vec<(String, u64)>,
 }
 
-/// What became of a part; the vote when it was the last.
+/// Response to a snapshot chunk. Carries the recipient's vote after the last one.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct PartTaken {
     pub(super) vote: Option<Ballot>,

@@ -1,8 +1,8 @@
-//! Growing and shrinking while messages are late or get lost and servers die: the real servers, in a time that only runs when
-//! nobody has anything to do.
+//! Simulation of voter changes with delayed and lost messages and crashing servers. It runs real
+//! servers on tokio's paused clock.
 //!
-//! What becomes of each message and who dies when follows from a seed. The time after which a server wants to lead is openraft's
-//! own, so a seed gives the same troubles again, but not always the same course.
+//! A seed determines the fate of each message and each crash. Election timeouts use openraft's own
+//! randomness, so a seed repeats the faults but not always the same execution.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,12 +22,12 @@ use crate::{
     Storage, Timing, Transport, TransportError,
 };
 
-/// How many seeds are tried unless `STEAD_TEST_SEEDS` says another number.
+/// Number of seeds, unless `STEAD_TEST_SEEDS` overrides it.
 const SEEDS: u64 = 40;
-/// How long anything may take once there is no trouble any more.
+/// Timeout of any step once the faults have stopped.
 const LONG: Duration = Duration::from_mins(2);
 
-/// Numbers that follow from a seed (`SplitMix64`).
+/// Seeded random generator (`SplitMix64`).
 #[derive(Debug)]
 struct Dice(u64);
 
@@ -44,20 +44,20 @@ impl Dice {
     }
 }
 
-/// What is between the servers.
+/// The simulated network.
 #[derive(Debug)]
 struct Sea {
     there: BTreeMap<u64, RaftHandle>,
     dice: Dice,
-    /// Of a hundred messages, so many get lost.
+    /// Percentage of messages that are lost.
     lost: u32,
-    /// After so many messages, one of the two that speak dies.
+    /// Messages until one end of a call crashes.
     fuse: Option<u32>,
-    /// How many died in the middle of a change of the voters, for whoever wants to know what the seeds reach.
+    /// Crashes during a joint change, to show that the seeds reach that case.
     half_way: u32,
 }
 
-/// What becomes of a message and of its answer: how long each is on its way, or that it gets lost.
+/// Delays of a request and its response. `None` means lost.
 type Fate = [Option<Duration>; 2];
 
 impl Sea {
@@ -119,8 +119,8 @@ impl Transport for Link {
             let why = match answered.await {
                 Ok(Some(Ok(answer))) => return Ok(answer),
                 Ok(Some(Err(error))) => error.to_string(),
-                Ok(None) => "nobody is there".to_owned(),
-                Err(_) => "no answer".to_owned(),
+                Ok(None) => "server is down".to_owned(),
+                Err(_) => "timed out".to_owned(),
             };
             Err(TransportError::Unreachable { target, address, reason: why })
         })
@@ -136,7 +136,7 @@ struct World {
     sea: Arc<Mutex<Sea>>,
     servers: BTreeMap<u64, Server>,
     dice: Dice,
-    /// What was acknowledged.
+    /// Keys whose writes were acknowledged.
     written: BTreeSet<String>,
     asked: u32,
     to: usize,
@@ -147,7 +147,7 @@ fn member(id: u64) -> Member {
 }
 
 impl World {
-    /// Four servers; the first is a cluster of its own.
+    /// Starts four servers. The first bootstraps a single-server cluster.
     async fn new(seed: u64) -> Self {
         let mut dice = Dice(seed);
         let (lost, own) = (dice.below(25), Dice(dice.number()));
@@ -185,7 +185,7 @@ impl World {
         server.runs = Some(runs);
     }
 
-    /// Its log stays as it is; all else of it is gone.
+    /// Stops a server and keeps only its log.
     async fn kill(&mut self, id: u64) {
         lock(&self.sea).there.remove(&id);
         if let Some(runs) = self.servers.get_mut(&id).unwrap().runs.take() {
@@ -197,7 +197,7 @@ impl World {
         u64::from(self.dice.below(4)) + 1
     }
 
-    /// Who leads, for all that is known; of two, the newer one.
+    /// Returns the server that claims leadership with the highest term.
     fn leader(&self) -> Option<RaftHandle> {
         let sea = lock(&self.sea);
         let term = |server: &RaftHandle| server.leadership().borrow().term();
@@ -234,7 +234,7 @@ impl World {
                     let (sea, to) = (Arc::clone(&self.sea), self.to);
                     #[expect(
                         clippy::disallowed_methods,
-                        reason = "whoever gave the command may go"
+                        reason = "models a command whose caller may disconnect"
                     )]
                     let given = tokio::spawn(async move { command(&leader, &sea, to).await });
                     drop(given);
@@ -252,7 +252,7 @@ impl World {
         self.look();
     }
 
-    /// One or three vote, wherever it rests.
+    /// Asserts that every stable membership has one or three voters.
     fn look(&self) {
         for server in lock(&self.sea).there.values().filter(|server| !server.is_changing()) {
             let members = server.members();
@@ -261,7 +261,7 @@ impl World {
         }
     }
 
-    /// Everybody is there again and hears everything: the command gets to its end, and nothing is missing.
+    /// Stops the faults, then asserts that the resize completes and no acknowledged write is lost.
     async fn recovers(&mut self) {
         {
             let mut sea = lock(&self.sea);
@@ -272,7 +272,7 @@ impl World {
         }
         let begun = Instant::now();
         loop {
-            assert!(begun.elapsed() < LONG, "it does not get to {}", self.to);
+            assert!(begun.elapsed() < LONG, "the cluster never reaches {} voters", self.to);
             if let Some(leader) = self.leader()
                 && command(&leader, &self.sea, self.to).await
             {
@@ -291,12 +291,12 @@ impl World {
                 self.written.iter().all(|key| state.row(RowTable::SchedulerConfig, key).is_some())
             });
             let found = timeout(LONG, has_all).await.is_ok();
-            assert!(found, "s{id} lacks what was acknowledged: {:?}", self.written);
+            assert!(found, "s{id} lacks acknowledged writes: {:?}", self.written);
         }
     }
 }
 
-/// What `operator grow` does at the leader. Whether it got to its end.
+/// Runs the steps of `operator grow` on the leader. Returns whether they completed.
 async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
     for _ in 0..50 {
         if !matches!(*leader.leadership().borrow(), Leadership::Leader { .. }) {
@@ -305,7 +305,7 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
         let (members, progress) = (leader.members(), leader.progress());
         let unknown = (1..=4).find(|id| members.iter().all(|member| member.id != *id));
         if let Some(id) = unknown {
-            // As when it joins.
+            // Simulate a server join.
             if leader.change_members(MemberChange::TakeIn(id, member(id))).await.is_err() {
                 return false;
             }
@@ -322,7 +322,7 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
                 is_leader: status.is_leader,
                 behind: index.map(|index| last.saturating_sub(index)),
                 rows: None,
-                fault: (!is_there).then(|| "not reached".to_owned()),
+                fault: (!is_there).then(|| "unreachable".to_owned()),
             }
         };
         let seats: Vec<Seat> = members.iter().map(seat).collect();
@@ -340,7 +340,7 @@ async fn command(leader: &RaftHandle, sea: &Mutex<Sea>, to: usize) -> bool {
     false
 }
 
-/// How many writes were acknowledged, and how many servers died half way.
+/// Runs one seed. Returns the acknowledged writes and the crashes during a joint change.
 async fn live(seed: u64) -> (usize, u32) {
     let mut world = World::new(seed).await;
     for _ in 0..20 {
@@ -376,5 +376,5 @@ fn one_or_three_vote_whatever_gets_lost_and_whoever_dies() {
     println!(
         "{seeds} seeds: {written} writes acknowledged, {half_way} servers died in the middle of a change"
     );
-    assert!(half_way > 0, "nobody died where it matters");
+    assert!(half_way > 0, "no server crashed during a joint change");
 }

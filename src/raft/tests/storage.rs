@@ -1,4 +1,4 @@
-//! openraft's own suite for storages, on ours, and what it does not ask for.
+//! Runs openraft's storage suite on this crate's storage, plus cases that the suite does not cover.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,7 @@ async fn entries_that_left_memory_are_read_from_the_file() {
     log.truncate_after(Some(entry(2499).log_id)).await.unwrap();
     log.close().await;
     let mut again = LogStore::open(&path).unwrap();
-    assert_eq!(again.node(), node, "an identity is for ever");
+    assert_eq!(again.node(), node, "the server ID is persistent");
     let state = again.get_log_state().await.unwrap();
     assert_eq!(state.last_purged_log_id.unwrap().index, 999);
     assert_eq!(state.last_log_id.unwrap().index, 2499);
@@ -103,5 +103,5 @@ async fn a_newer_format_is_refused() {
     let file = rusqlite::Connection::open(&path).unwrap();
     file.execute("UPDATE facts SET value = '9' WHERE key = 'format'", []).unwrap();
     let error = LogStore::open(&path).unwrap_err();
-    assert!(error.to_string().contains("has format 9, this binary knows up to 1"), "{error}");
+    assert!(error.to_string().contains("has format 9, but this binary supports up to 1"), "{error}");
 }

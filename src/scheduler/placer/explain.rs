@@ -1,4 +1,4 @@
-//! ◆ What people are told of nodes that were not taken.
+//! Records in the placement metrics why nodes were rejected. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ fn add(counts: &mut BTreeMap<String, i64>, key: &str) {
     }
 }
 
-/// A condition excludes the node.
+/// Records that a constraint filtered the node.
 pub(super) fn filter(metrics: &mut AllocMetric, node: &Node, reason: &str) {
     metrics.nodes_filtered += 1;
     if !node.node_class.is_empty() {
@@ -23,10 +23,11 @@ pub(super) fn filter(metrics: &mut AllocMetric, node: &Node, reason: &str) {
     add(&mut metrics.constraint_filtered, reason);
 }
 
-/// People are told so, and may wait for it.
+/// Appended when the port's holder is already stopping. The CLI matches this text and keeps
+/// waiting, so it must not change.
 const ENDS: &str = ", which is ending";
 
-/// The node has no room. A port is told with the job that holds it.
+/// Records that the node is exhausted. A port conflict names the job that holds the port.
 pub(super) fn exhaust(
     metrics: &mut AllocMetric,
     node: &Node,

@@ -1,4 +1,4 @@
-//! ◆ What is known of a group while its allocations are placed, made once per evaluation.
+//! Per-group placement state, built once per evaluation. Pure: no I/O, clock or randomness.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::input::{Config, Lookup, NodeSet};
 use crate::rank::{self, Score};
 use crate::spread::Spreads;
 
-/// Nodes that are looked at when spread or affinity make it matter.
+/// Minimum number of candidates to score when the group has a spread or an affinity.
 const WIDE_LIMIT: usize = 100;
 
-/// How many allocations of each group of the job.
+/// Allocation counts per group of the job.
 pub(super) type Counts = Vec<(String, i64)>;
 
-/// What is known of a group, made once per evaluation.
+/// Requirements, scoring inputs and counts of one task group.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) name: String,
@@ -44,7 +44,7 @@ enum DistinctHosts {
     PerJob,
 }
 
-/// What groups are made from.
+/// Inputs for building a [`Group`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Source<'a> {
     pub(super) lookup: &'a dyn Lookup,
@@ -55,7 +55,8 @@ pub(super) struct Source<'a> {
 }
 
 impl Group {
-    /// What is known of `group` in `job`. `moved` is what the plan did so far, by node: it is not in the snapshot.
+    /// Builds the state of `group`. `moved` holds the plan's changes per node so far, which the
+    /// snapshot lacks.
     pub(super) fn new(
         source: Source<'_>,
         job: &Job,
@@ -100,13 +101,15 @@ impl Group {
         }
     }
 
-    /// An allocation of `group` comes to `node` (1) or leaves it (−1).
+    /// Records that an allocation of `group` is added to (`by` = 1) or removed from (`by` = -1)
+    /// `node`.
     pub(super) fn count(&mut self, group: &str, node: &Node, by: i64) {
         self.spreads.change(group, node, by);
         self.distinct.iter_mut().for_each(|property| property.change(group, node, by));
     }
 
-    /// Whether the job's other allocations let this node be used, and if not, why.
+    /// Checks `distinct_hosts` and `distinct_property`. The error is the reason shown in placement
+    /// metrics.
     pub(super) fn allows(&self, node: &Node, mine: &[(String, i64)]) -> Result<(), String> {
         let crowded = match self.hosts {
             DistinctHosts::No => false,
@@ -119,7 +122,7 @@ impl Group {
         self.distinct.iter().try_for_each(|property| property.allows(node))
     }
 
-    /// Adds the parts of the score that are about the group.
+    /// Adds the anti-affinity, reschedule penalty, affinity and spread scores.
     pub(super) fn rank(
         &self,
         node: &Node,
@@ -143,7 +146,7 @@ impl Group {
         }
     }
 
-    /// Adds what the tasks wanted of what was lacking.
+    /// Adds each task's request for the exhausted dimensions to `metrics`.
     pub(super) fn explain(&self, mut metrics: AllocMetric) -> AllocMetric {
         let lacks = |what: &str| metrics.dimension_exhausted.contains_key(what);
         let (cpu, memory, cores) = (lacks("cpu"), lacks("memory"), lacks("cores"));
@@ -163,7 +166,7 @@ impl Group {
     }
 }
 
-/// How many nodes with room are compared.
+/// Returns the number of candidate nodes to score.
 fn limit(kind: JobType, nodes: usize, wide: bool, count: i64) -> usize {
     let count = usize::try_from(count).unwrap_or(0);
     match kind {

@@ -1,4 +1,5 @@
-//! ◆ Finds a node for one allocation after another, each knowing what the plan already does.
+//! Selects nodes for allocations one at a time, accounting for the plan's earlier changes.
+//! Pure: no I/O, clock or randomness.
 
 mod explain;
 mod group;
@@ -25,12 +26,12 @@ use super::preempt;
 use super::rank::{self, Score};
 use super::rng::Sequence;
 
-/// Nodes that score nothing and are set aside while better ones may follow.
+/// Maximum number of nodes with a non-positive score that are skipped in search of better ones.
 const MAX_SET_ASIDE: usize = 3;
-/// Scores that the explanation keeps.
+/// Number of top scores reported in placement metrics.
 const SCORES_KEPT: usize = 5;
 
-/// Finds nodes for the allocations of one evaluation.
+/// Selects nodes for the allocations of one evaluation.
 #[derive(Debug)]
 pub struct Placer<'a> {
     lookup: &'a dyn Lookup,
@@ -40,46 +41,46 @@ pub struct Placer<'a> {
     kind: JobType,
     pool: String,
     asker: (JobKey, i64),
-    /// Allocations that the plan stops or makes go.
+    /// Allocations that the plan stops or evicts.
     gone: HashSet<AllocId>,
-    /// Where ids and choices come from.
+    /// Source of IDs and random choices.
     pub seed: Sequence,
     compiled: Compiled,
     work: HashMap<u32, Work<'a>>,
-    /// Allocations of this job by node and group, before the plan.
+    /// The job's allocation counts by node and group, before the plan.
     present: HashMap<NodeId, Counts>,
-    /// What the plan did to that so far.
+    /// The plan's changes to those counts so far.
     moved: HashMap<NodeId, (Arc<Node>, Counts)>,
     walk: Walk,
     groups: Vec<Group>,
 }
 
-/// A node as it will be when the plan is applied.
+/// A node's usage with the plan applied.
 #[derive(Debug, Default)]
 struct Work<'a> {
     usage: Cow<'a, NodeUse>,
     mine: Counts,
 }
 
-/// What one placement should be like.
+/// Node preferences for one placement.
 #[derive(Debug, Default)]
 pub struct Wish<'w> {
-    /// Nodes it failed on before.
+    /// Nodes on which earlier attempts failed.
     pub penalised: &'w [NodeId],
-    /// A node whose data it would like to find again.
+    /// The node to try first, because it has the sticky ephemeral disk.
     pub preferred: Option<&'w NodeId>,
 }
 
-/// Where one allocation goes and what it gets there.
+/// The node and resources selected for one allocation.
 #[derive(Debug)]
 pub struct Placed {
-    /// The node.
+    /// The selected node.
     pub node: Arc<Node>,
-    /// What it gets.
+    /// The assigned resources.
     pub resources: AllocatedResources,
-    /// Why there.
+    /// Metrics that explain the selection.
     pub metrics: AllocMetric,
-    /// Whose allocations have to go for it.
+    /// Allocations that must be evicted first.
     pub preempted: Vec<Arc<Allocation>>,
 }
 
@@ -89,7 +90,7 @@ struct Candidate {
     preempted: Vec<Arc<Allocation>>,
 }
 
-/// Whether others may be made to go.
+/// Whether a placement attempt may evict other allocations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Manners {
     Polite,
@@ -97,7 +98,7 @@ enum Manners {
 }
 
 impl<'a> Placer<'a> {
-    /// For this input; `seed` decides ids, the order of nodes and dynamic ports.
+    /// Creates a placer. `seed` determines IDs, node order and dynamic ports.
     pub fn new(input: &'a Input<'a>, seed: u64) -> Self {
         let mut present: HashMap<NodeId, Counts> = HashMap::default();
         for alloc in input.allocs.iter().filter(|alloc| !alloc.is_terminal()) {
@@ -128,17 +129,17 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// An id for something new.
+    /// Generates a new ID.
     pub fn fresh_id(&mut self) -> String {
         self.seed.uuid()
     }
 
-    /// The plan stops `alloc`: its room is free for what the plan places.
+    /// Releases the resources of an allocation that the plan stops.
     pub fn leave(&mut self, alloc: &Allocation) {
         self.shift(alloc, -1);
     }
 
-    /// The plan does not stop `alloc` after all.
+    /// Undoes [`Self::leave`].
     pub fn stay(&mut self, alloc: &Allocation) {
         self.shift(alloc, 1);
     }
@@ -167,14 +168,15 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Tells all groups, also those that are made later, that an allocation of `group` comes or goes.
+    /// Records that an allocation of `group` is added or removed, for existing groups and for those
+    /// created later.
     fn count(&mut self, group: &str, node: &Arc<Node>, by: i64) {
         self.groups.iter_mut().for_each(|known| known.count(group, node, by));
         let moved = self.moved.entry(node.id.clone());
         change(&mut moved.or_insert_with(|| (Arc::clone(node), Counts::new())).1, group, by);
     }
 
-    /// An allocation of another job has to go.
+    /// Releases the resources of a preempted allocation of another job.
     fn evict(&mut self, alloc: &Allocation) {
         self.gone.insert(alloc.id.clone());
         if let Some(at) = self.nodes.place(&alloc.node_id) {
@@ -182,7 +184,7 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The room of `alloc` is `resources` from now on; it was placed by this plan on `node`.
+    /// Reserves `resources` on `node` for an allocation that this plan places.
     pub fn take(
         &mut self,
         node: &Arc<Node>,
@@ -206,8 +208,8 @@ impl<'a> Placer<'a> {
         })
     }
 
-    /// Finds the node for one allocation of `group` in this version of the job. What it gets is not taken yet:
-    /// [`Placer::take`].
+    /// Selects a node for one allocation of `group`. The resources are not reserved until
+    /// [`Placer::take`] is called.
     pub fn place(
         &mut self,
         job: &Job,
@@ -242,7 +244,7 @@ impl<'a> Placer<'a> {
         self.config.preemption_config.allows(self.kind)
     }
 
-    /// Whether `group` may be on this node, and what it would get there; for system jobs.
+    /// Tries to place `group` on the node at index `at`. Used for system jobs.
     pub fn place_on(
         &mut self,
         job: &Job,
@@ -263,8 +265,8 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// What `alloc` gets where it is when it becomes this version of its group; none if it cannot stay.
-    /// Ports and cores it has stay its own.
+    /// Computes the resources for an in-place update of `alloc`, which keeps its ports and cores.
+    /// Returns `None` if the new version does not fit on its node.
     pub fn keep(&mut self, job: &Job, group: &TaskGroup, alloc: &Allocation) -> Option<Placed> {
         let group = self.group(job, group);
         let mut placed = match self.nodes.place(&alloc.node_id) {
@@ -292,7 +294,7 @@ impl<'a> Placer<'a> {
         Some(placed)
     }
 
-    /// As [`Placer::keep`], on a node that takes nothing new: what it has may go on there.
+    /// Like [`Placer::keep`], for a node that is ineligible for new placements.
     fn keep_aside(&mut self, job: &Job, group: usize, alloc: &Allocation) -> Option<Placed> {
         let node = self.lookup.node(&alloc.node_id)?;
         if node.status != NodeStatus::Ready || !may_host(&node, job) {
@@ -312,7 +314,7 @@ impl<'a> Placer<'a> {
         Some(Placed { node, resources, metrics, preempted: Vec::new() })
     }
 
-    /// What is known of a group; made at its first use.
+    /// Returns the index of the group's cached state, creating it on first use.
     fn group(&mut self, job: &Job, group: &TaskGroup) -> usize {
         let known = |g: &Group| g.name == group.name && g.version == job.version;
         if let Some(at) = self.groups.iter().position(known) {
@@ -342,7 +344,8 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Nodes with room, best last looked at is not best: [`Placer::settle`] chooses.
+    /// Collects scored nodes that have capacity, in no particular order. [`Placer::select_best`]
+    /// picks among them.
     fn candidates(
         &mut self,
         group: usize,
@@ -373,7 +376,7 @@ impl<'a> Placer<'a> {
         found
     }
 
-    /// Scores a node, or notes why it is none.
+    /// Scores a node, or records in `metrics` why it was rejected.
     fn candidate(
         &mut self,
         group: usize,
@@ -410,7 +413,7 @@ impl<'a> Placer<'a> {
                     exhaust(metrics, node, &shortage, lookup);
                     return None;
                 };
-                // Nomad: what has to go still counts as taken.
+                // As in Nomad, preempted allocations still count towards the bin-packing score.
                 let (usage, sum) = (&work.usage, group.ask.sum());
                 (Sum { cpu: usage.cpu + sum.cpu, memory: usage.memory + sum.memory }, victims)
             }
@@ -430,7 +433,7 @@ impl<'a> Placer<'a> {
         Some(Candidate { at, score, preempted })
     }
 
-    /// Takes the best candidate that has the ports it seemed to have.
+    /// Picks the highest-scoring candidate on which ports and cores can be assigned.
     fn settle(
         &mut self,
         group: usize,
@@ -438,7 +441,7 @@ impl<'a> Placer<'a> {
         metrics: &mut AllocMetric,
     ) -> Option<Placed> {
         let mut order: Vec<usize> = (0..candidates.len()).collect();
-        // Stable: of equal ones the first that was found wins.
+        // The sort is stable, so the first candidate found wins a tie.
         order.sort_by(|a, b| candidates[*b].score.mean().total_cmp(&candidates[*a].score.mean()));
         let explain = |i: &usize| {
             let candidate = &candidates[*i];
@@ -468,7 +471,8 @@ impl<'a> Placer<'a> {
         None
     }
 
-    /// Which classes of nodes were found feasible or not by any group, and whether conditions make classes useless.
+    /// Returns, for each checked class, whether any group found it feasible, and whether any
+    /// constraint escapes classes.
     pub fn eligibility(&self) -> (BTreeMap<String, bool>, bool) {
         let mut classes = BTreeMap::new();
         for (class, feasible) in self.groups.iter().flat_map(|g| g.requirements.classes()) {

@@ -1,9 +1,9 @@
-//! ◆ In which order nodes are looked at.
+//! The order in which candidate nodes are visited. Pure: no I/O, clock or randomness.
 
 use crate::rng::Sequence;
 
-/// Goes round all places of a list again and again, in an order that its seed decides and that costs nothing to keep:
-/// from some place on in equal steps, whose length has no divisor in common with that of the list.
+/// Cycles through all indices of a list in a seeded order, in constant memory. It starts at a
+/// random index and advances by a step that is coprime with the length.
 #[derive(Debug)]
 pub(super) struct Walk {
     places: u32,
@@ -16,7 +16,7 @@ impl Walk {
         let mut step = 1;
         if places > 2 {
             step = 1 + seed.below(places - 1);
-            // About six of ten lengths will do.
+            // About 60% of random steps are coprime with the length.
             while divisor(places, step) != 1 {
                 step = 1 + seed.below(places - 1);
             }
@@ -24,22 +24,20 @@ impl Walk {
         Self { places, step, next: seed.below(places) }
     }
 
-    /// How many places there are.
     pub(super) fn len(&self) -> u32 {
         self.places
     }
 
-    /// The next place; 0 in an empty list.
+    /// Returns the next index, or 0 if the list is empty.
     pub(super) fn next(&mut self) -> u32 {
         let place = self.next;
-        // The sum is less than twice the length, which may not fit.
+        // Avoid computing the sum when it could overflow.
         let left = self.places - place;
         self.next = if self.step < left { place + self.step } else { self.step - left };
         place
     }
 }
 
-/// The greatest common divisor.
 fn divisor(a: u32, b: u32) -> u32 {
     if b == 0 { a } else { divisor(b, a % b) }
 }
@@ -57,7 +55,7 @@ mod tests {
             let first: Vec<u32> = (0..places).map(|_| walk.next()).collect();
             let second: Vec<u32> = (0..places).map(|_| walk.next()).collect();
             assert_eq!(first.iter().copied().collect::<BTreeSet<_>>(), (0..places).collect());
-            assert_eq!(first, second, "{places} places");
+            assert_eq!(first, second, "{places} nodes");
         }
     }
 
@@ -68,7 +66,7 @@ mod tests {
             let mut walk = Walk::new(50, &mut Sequence::new(seed));
             (0..6).for_each(|_| seen[walk.next() as usize] += 1);
         }
-        // 2,400 on average.
+        // The expected count is 2,400.
         assert!(seen.iter().all(|count| (2_100..2_700).contains(count)), "{seen:?}");
     }
 }

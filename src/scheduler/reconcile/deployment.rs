@@ -1,4 +1,5 @@
-//! ◆ The deployment a change of the job belongs to: which one counts, when there is a new one, when it is done.
+//! Deployment handling in the reconciler: adopts, cancels, creates and completes deployments.
+//! Pure: no I/O, clock or randomness.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ pub(super) const AUTO_PROMOTION: &str = "Deployment is running pending automatic
 pub(super) const SUCCESSFUL: &str = "Deployment completed successfully";
 
 impl Reconciler<'_, '_> {
-    /// Takes the deployment as one of this version that goes on, or ends it.
+    /// Adopts the existing deployment if it belongs to this job version, and cancels it otherwise.
     pub(super) fn adopt_deployment(&mut self) {
         let Some(deployment) = self.input.deployment.clone() else { return };
         let Some(job) = self.input.job.as_ref().filter(|job| !job.is_stopped()) else {
@@ -45,7 +46,7 @@ impl Reconciler<'_, '_> {
         self.deployment = Some(Arc::unwrap_or_clone(deployment));
     }
 
-    /// The group's state in the deployment, and whether it was there before this evaluation.
+    /// Returns the group's deployment state, and whether it existed before this evaluation.
     pub(super) fn group_state(&self, group: &TaskGroup) -> (DeploymentState, bool) {
         let known = self.deployment.as_ref().and_then(|d| d.task_groups.get(&group.name));
         if let Some(state) = known {
@@ -60,7 +61,7 @@ impl Reconciler<'_, '_> {
         (state, false)
     }
 
-    /// Puts the group into the deployment, which is made at the first.
+    /// Adds the group to the deployment, creating the deployment if necessary.
     pub(super) fn extend_deployment(
         &mut self,
         job: &Job,
@@ -87,7 +88,8 @@ impl Reconciler<'_, '_> {
             self.deployment_is_new = true;
         }
         if let Some(deployment) = &mut self.deployment {
-            // Its time runs from the first placement: what waits for room has not failed.
+            // The progress deadline starts at the first placement, so waiting for capacity does not
+            // fail the deployment.
             deployment.task_groups.insert(group.name.clone(), state);
         }
     }
@@ -110,13 +112,13 @@ impl Reconciler<'_, '_> {
         }
     }
 
-    /// The id that placements of this evaluation carry.
+    /// Returns the deployment ID for this evaluation's placements.
     pub(super) fn deployment_id(&self) -> DeploymentId {
         let active = self.deployment.as_ref().filter(|deployment| deployment.is_active());
         active.map(|deployment| deployment.id.clone()).unwrap_or_default()
     }
 
-    /// Whether a group's part is done, given that nothing is left to do for it.
+    /// Whether the group's part of the deployment is complete, assuming it has no pending changes.
     pub(super) fn group_is_complete(&self, group: &TaskGroup) -> bool {
         let state = self.deployment.as_ref().and_then(|d| d.task_groups.get(&group.name));
         state.is_none_or(|state| {
@@ -125,7 +127,7 @@ impl Reconciler<'_, '_> {
         })
     }
 
-    /// Hands the deployment out if it is new, and ends it when all is done.
+    /// Adds a new or changed deployment to the changes, or marks it successful if it is complete.
     pub(super) fn settle_deployment(&mut self, complete: bool) {
         let Some(mut deployment) = self.deployment.take() else { return };
         if self.deployment_is_new {

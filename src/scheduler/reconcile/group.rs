@@ -1,4 +1,4 @@
-//! ◆ One group of a service or batch job.
+//! Reconciles one task group of a service or batch job. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,22 +12,23 @@ use super::stop::Surplus;
 use super::{FollowUp, Place, Reconciler, reason};
 use crate::inplace;
 
-/// Later replacements within this time of each other share an evaluation.
+/// Delayed reschedules within this window share one evaluation.
 const BATCHED: Nanos = Nanos::from_secs(5);
 
-/// A group's allocations after the sorting.
+/// A group's allocations, classified by node status and failure.
 struct Sorted {
     untainted: Set,
     migrate: Set,
     lost: Set,
-    /// Their node is down, and they may still run there: nobody takes their place before they have ended by themselves.
+    /// Allocations on a down node that may still be running. They are not replaced until
+    /// `stop_on_client_after` has stopped them.
     silent: Set,
     now: Set,
     waits: bool,
 }
 
 impl Reconciler<'_, '_> {
-    /// Decides about one group. Returns whether its part of the deployment is done.
+    /// Reconciles one group. Returns whether its part of the deployment is complete.
     pub(super) fn group(&mut self, job: &Arc<Job>, group: &TaskGroup, mut all: Set) -> bool {
         self.changes.desired.entry(group.name.clone()).or_default();
         let (mut state, known) = self.group_state(group);
@@ -99,8 +100,8 @@ impl Reconciler<'_, '_> {
         idle && !sorted.waits && !needs_canaries && self.group_is_complete(group)
     }
 
-    /// Ended allocations of an earlier job of the same name say nothing about this one; of a batch job, nor do those of older
-    /// versions.
+    /// Ignores terminal allocations of an earlier job with the same ID. For batch jobs, also
+    /// ignores those of older versions.
     fn drop_old_ended(&mut self, job: &Job, group: &TaskGroup, all: &mut Set) {
         let before = all.len();
         all.retain(|alloc| {
@@ -112,7 +113,7 @@ impl Reconciler<'_, '_> {
         self.count(&group.name, |d| d.ignore += as_u64(dropped));
     }
 
-    /// Sorts by node and by failure, and notes what waits for a later time.
+    /// Classifies allocations by node status and failure, and schedules delayed follow-ups.
     fn sort(&mut self, group: &TaskGroup, all: &Set) -> Sorted {
         let by_node = by_node(all.clone(), self.input.lookup, self.now);
         self.count(&group.name, |d| d.ignore += as_u64(by_node.ignore.len()));
@@ -140,8 +141,8 @@ impl Reconciler<'_, '_> {
         Sorted { untainted, migrate: by_node.migrate, lost, silent, now: due, waits }
     }
 
-    /// Splits off those that may still run where nobody hears of them. They are unknown, and looked at again when they have ended
-    /// there.
+    /// Splits lost allocations into those that may still be running and the rest. The former are
+    /// marked `unknown` and re-evaluated once they must have stopped.
     fn outlast(&mut self, all: Set) -> (Set, Set) {
         let (mut silent, mut lost) = (Set::new(), Set::new());
         let mut follow_ups = BTreeSet::new();
@@ -164,7 +165,7 @@ impl Reconciler<'_, '_> {
         (silent, lost)
     }
 
-    /// Failed ones are replaced only as far as there should be as many; the others are stopped.
+    /// Reschedules failed allocations only up to the group's count, and stops the rest.
     fn drop_surplus_failed(
         &mut self,
         group: &TaskGroup,
@@ -193,7 +194,7 @@ impl Reconciler<'_, '_> {
         sorted.now = replaced;
     }
 
-    /// Makes evaluations for replacements at a time, several at once where they are close.
+    /// Creates evaluations for delayed reschedules, batching those that are close in time.
     fn replace_later(&mut self, mut later: Vec<(Arc<Allocation>, Timestamp)>) {
         later.sort_by_key(|(_, at)| *at);
         let mut batch: Option<(Timestamp, EvalId)> = None;
@@ -211,8 +212,8 @@ impl Reconciler<'_, '_> {
         }
     }
 
-    /// Marks allocations of nodes that are not heard of as unknown. Returns those that get a replacement meanwhile, and
-    /// those that get none and count as if nothing had happened.
+    /// Marks allocations on disconnected nodes as `unknown`. Returns those that get a temporary
+    /// replacement, and those that get none and still count as running.
     fn disconnect(&mut self, group: &TaskGroup, disconnecting: Set) -> (Set, Set) {
         let (mut replaced, mut kept) = (Set::new(), Set::new());
         for alloc in disconnecting {
@@ -231,8 +232,8 @@ impl Reconciler<'_, '_> {
         (replaced, kept)
     }
 
-    /// Decides between allocations that came back and their replacements. Returns the other untainted ones, and those
-    /// that came back and stay.
+    /// Chooses between each reconnecting allocation and its replacement. Returns the remaining
+    /// untainted allocations, and the reconnected ones that are kept.
     fn reconnect(&mut self, group: &TaskGroup, mut untainted: Set, back: Set) -> (Set, Set) {
         let mut stay = Set::new();
         let version = self.input.job.as_ref().map_or(0, |job| job.version);
@@ -254,7 +255,7 @@ impl Reconciler<'_, '_> {
                     self.stop(rival, reason::RECONNECTED);
                 }
             }
-            // It has come back: from here on it is like any other.
+            // Clear the disconnect state, so that it is treated like any other allocation.
             let mut known = Allocation::clone(&alloc);
             known.followup_eval_id = EvalId::default();
             set::note_status(&mut known, self.now);
@@ -264,7 +265,8 @@ impl Reconciler<'_, '_> {
         (untainted, stay)
     }
 
-    /// Sorts by what a newer version of the job means. Returns those to be replaced, and how many change in place.
+    /// Classifies allocations against the current job version. Returns the destructive updates and
+    /// the number of in-place updates.
     fn updates(&mut self, job: &Arc<Job>, group: &TaskGroup, untainted: &Set) -> (Set, usize) {
         let (mut destructive, mut in_place, mut ignore) = (Set::new(), 0, 0);
         for alloc in untainted {
@@ -277,7 +279,8 @@ impl Reconciler<'_, '_> {
             } else if replaced {
                 destructive.push(Arc::clone(alloc));
             } else if alloc.is_terminal() {
-                // Nobody is left to hear of a new text, which may be the cure.
+                // A terminal allocation cannot pick up a changed template in place, and the change
+                // may be the fix for its failure.
                 if old.is_some_and(|old| inplace::are_rewritten(&old, job, &group.name)) {
                     destructive.push(Arc::clone(alloc));
                 } else {
@@ -303,14 +306,15 @@ impl Reconciler<'_, '_> {
             d.ignore += ignore;
             d.in_place_update += as_u64(in_place);
         });
-        // Those that are known to work go last: a version that follows another at once must not take the only one.
+        // Replace healthy allocations last, so that two updates in quick succession do not stop the
+        // only working one.
         destructive.sort_by_key(|alloc| {
             alloc.deployment_status.as_ref().is_some_and(|status| status.healthy == Some(true))
         });
         (destructive, in_place)
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the pieces of one group, each of its own kind")]
+    #[expect(clippy::too_many_arguments, reason = "distinct inputs of one group")]
     fn place_canaries(
         &mut self,
         job: &Arc<Job>,
@@ -350,7 +354,7 @@ impl Reconciler<'_, '_> {
         }
     }
 
-    /// How many may be replaced or moved at once.
+    /// Returns how many allocations may be replaced or migrated now.
     fn budget(
         &self,
         group: &TaskGroup,
@@ -377,7 +381,7 @@ impl Reconciler<'_, '_> {
         left
     }
 
-    /// What has to be placed to have as many as wanted.
+    /// Returns the placements needed to reach the group's count.
     fn missing(
         &self,
         job: &Arc<Job>,
@@ -389,7 +393,7 @@ impl Reconciler<'_, '_> {
         let wanted = usize::try_from(group.count).unwrap_or(0);
         let place = |name: String, previous: Option<&Arc<Allocation>>, reschedule: bool| {
             let canary = previous.is_some_and(|alloc| is_canary(alloc));
-            // While canaries are out, whoever is not one stays at the version it had.
+            // While canaries await promotion, other allocations stay on their previous job version.
             let old = previous.and_then(|alloc| alloc.job.clone());
             let old = old.or_else(|| self.settled_job(job));
             let version = if is_canarying && !canary { old } else { None };
@@ -419,7 +423,7 @@ impl Reconciler<'_, '_> {
         all
     }
 
-    /// The version before the one whose canaries are out.
+    /// Returns the latest stable job version before the current one, or else the previous version.
     fn settled_job(&self, job: &Job) -> Option<Arc<Job>> {
         let mut older = (0..job.version).rev();
         let key = job.key();
@@ -430,8 +434,8 @@ impl Reconciler<'_, '_> {
         stable.or_else(|| self.input.lookup.job_version(&key, last?))
     }
 
-    /// Places what is missing as far as the deployment allows: not while it is paused, failed or canarying,
-    /// except for what was lost, and for what failed outside a failed deployment.
+    /// Requests the placements that the deployment allows. While it is paused, failed or canarying,
+    /// only lost allocations and failures outside a failed deployment are replaced.
     fn replacements(
         &mut self,
         group: &TaskGroup,
@@ -471,7 +475,7 @@ impl Reconciler<'_, '_> {
             })
     }
 
-    /// Stops what is to move, and places it anew.
+    /// Stops migrating allocations and requests their replacements.
     fn migrations(&mut self, job: &Arc<Job>, group: &TaskGroup, migrate: Set, is_canarying: bool) {
         self.count(&group.name, |d| d.migrate += as_u64(migrate.len()));
         for alloc in migrate {
@@ -498,12 +502,13 @@ fn is_canary(alloc: &Allocation) -> bool {
     alloc.deployment_status.as_ref().is_some_and(|status| status.canary)
 }
 
-/// Whether it is replaced because its node is not heard of: it is not stopped, it may come back.
+/// Whether the allocation is being replaced because its node disconnected. It is not stopped,
+/// because the node may reconnect.
 fn is_unknown_soon(alloc: &Allocation) -> bool {
     alloc.client_status == ClientStatus::Running
 }
 
-/// Whether canaries have to come before anything else changes.
+/// Whether canaries must be placed before any other update.
 fn needs_canaries(
     group: &TaskGroup,
     state: &DeploymentState,

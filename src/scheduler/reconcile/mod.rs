@@ -1,17 +1,19 @@
-//! ◆ What is there against what is wanted, for service and batch jobs.
+//! Compares the actual allocations of a service or batch job with the desired state.
 //!
 //! ```text
 //! allocations of a group
-//!   ├ stale canaries                      → stop
-//!   ├ by what became of the node          → migrate, lost, disconnecting, reconnecting   (set.rs)
-//!   ├ failed                              → replaced now, later or never                 (reschedule.rs)
-//!   ├ more than wanted                    → stop, highest names first                    (stop.rs)
-//!   ├ of an older version                 → ignore, in place, destructive                (updated.rs)
-//!   └ fewer than wanted                   → place, lowest free names first
+//!   ├ stale canaries       → stop
+//!   ├ by node status       → migrate, lost, disconnecting, reconnecting   (set.rs)
+//!   ├ failed               → reschedule now, later or never               (reschedule.rs)
+//!   ├ above the count      → stop, highest indices first                  (stop.rs)
+//!   ├ of an older version  → ignore, in place, destructive                (inplace.rs)
+//!   └ below the count      → place, lowest free indices first
 //! ```
 //!
-//! How many are replaced at once follows from the deployment (deployment.rs). Nothing is placed here: the result says
-//! which names want a place.
+//! The deployment limits how many are replaced at a time (`deployment.rs`). This module selects no
+//! nodes: it returns placement requests.
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod deployment;
 mod group;
@@ -33,94 +35,95 @@ use stead_model::{
 use super::input::Input;
 use super::placer::Placer;
 
-/// Why an allocation is stopped, in Nomad's words.
+/// Status descriptions for stopped allocations. The texts are Nomad's.
 pub mod reason {
-    /// The job changed or there are too many.
+    /// The job changed, or the group has too many allocations.
     pub const NOT_NEEDED: &str = "alloc not needed due to job update";
-    /// It is replaced by a newer version.
+    /// Replaced by a newer job version.
     pub const UPDATING: &str = "alloc is being updated due to job update";
-    /// It moves to another node.
+    /// Migrating to another node.
     pub const MIGRATING: &str = "alloc is being migrated";
-    /// It failed and is replaced.
+    /// Failed and rescheduled.
     pub const RESCHEDULED: &str = "alloc was rescheduled because it failed";
-    /// Its node is down.
+    /// The node is down.
     pub const LOST: &str = "alloc is lost since its node is down";
-    /// Its node is not heard of.
+    /// The node is disconnected.
     pub const UNKNOWN: &str = "alloc is unknown since its node is disconnected";
-    /// It came back and another took its place.
+    /// The node reconnected, and the other of the original and its replacement was kept.
     pub const RECONNECTED: &str = "alloc not needed due to disconnected client reconnect";
-    /// A node it may not be on.
+    /// The job may no longer run on the node.
     pub const TAINTED: &str = "alloc not needed as node is tainted";
 }
 
-/// What is to be changed.
+/// Result of reconciliation.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// New allocations.
+    /// Allocations to place.
     pub place: Vec<Place>,
-    /// Allocations whose place a new version takes.
+    /// Allocations that need a destructive update.
     pub replace: Vec<Arc<Allocation>>,
-    /// Allocations as they become where they are.
+    /// Allocations updated in place, in their new form.
     pub in_place: Vec<Allocation>,
-    /// Allocations that end.
+    /// Allocations to stop.
     pub stop: Vec<Stop>,
-    /// Allocations that change in nothing but what the servers note of them.
+    /// Allocations with only bookkeeping changes, such as a follow-up evaluation ID or the
+    /// `unknown` status.
     pub notes: Vec<Allocation>,
     /// The job's deployment, if it is new or changed.
     pub deployment: Option<Deployment>,
-    /// The deployment that placements of this version belong to.
+    /// The deployment that placements of this job version belong to.
     pub deployment_id: DeploymentId,
-    /// Deployments that end.
+    /// Status changes of deployments that are cancelled or complete.
     pub deployment_updates: Vec<DeploymentStatusUpdate>,
-    /// Counts for people.
+    /// Counts per group, for the plan annotations.
     pub desired: BTreeMap<String, DesiredUpdates>,
-    /// Evaluations that follow at a time.
+    /// Delayed evaluations to create.
     pub follow_ups: Vec<Evaluation>,
 }
 
-/// An allocation that wants a place.
+/// A request to place one allocation.
 #[derive(Debug, Clone)]
 pub struct Place {
-    /// Its name.
+    /// Allocation name.
     pub name: String,
-    /// Its group.
+    /// Task group name.
     pub group: String,
-    /// The job, perhaps in an older version.
+    /// The job version to run, which may be an older one.
     pub job: Arc<Job>,
-    /// The one it replaces.
+    /// The allocation being replaced.
     pub previous: Option<Arc<Allocation>>,
-    /// Why that one is stopped, if this is what stops it: it goes on when there is no place for its replacement.
+    /// If set, `previous` is stopped with this reason, but only if the placement succeeds.
     pub stops: Option<&'static str>,
-    /// Whether the previous one failed.
+    /// Whether this reschedules a failed allocation.
     pub reschedule: bool,
-    /// Whether it is a canary.
+    /// Whether the allocation is a canary.
     pub canary: bool,
 }
 
-/// An allocation that ends.
+/// A request to stop one allocation.
 #[derive(Debug, Clone)]
 pub struct Stop {
-    /// Which.
+    /// The allocation to stop.
     pub alloc: Arc<Allocation>,
-    /// What becomes of it when its node cannot say.
+    /// Client status to set when the node cannot report one.
     pub client_status: Option<ClientStatus>,
-    /// Why.
+    /// Status description, one of the constants in [`reason`].
     pub reason: &'static str,
-    /// The evaluation that looks at it again.
+    /// The follow-up evaluation, if any.
     pub follow_up: EvalId,
 }
 
-/// Compares, for one evaluation.
+/// Reconciles one evaluation.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "facts about the deployment, each of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags of the deployment")]
 pub struct Reconciler<'p, 'a> {
     input: &'a Input<'a>,
     placer: &'p mut Placer<'a>,
     now: Timestamp,
     is_batch: bool,
-    /// The deployment of this version of the job that goes on.
+    /// The unfinished deployment of this job version.
     deployment: Option<Deployment>,
-    /// The one before.
+    /// The previous or already successful deployment.
     old_deployment: Option<Arc<Deployment>>,
     deployment_is_new: bool,
     canaries_changed: bool,
@@ -130,7 +133,7 @@ pub struct Reconciler<'p, 'a> {
 }
 
 impl<'p, 'a> Reconciler<'p, 'a> {
-    /// For this input.
+    /// Creates a reconciler for `input`.
     pub fn new(input: &'a Input<'a>, placer: &'p mut Placer<'a>, now: Timestamp) -> Self {
         Self {
             input,
@@ -147,7 +150,7 @@ impl<'p, 'a> Reconciler<'p, 'a> {
         }
     }
 
-    /// What is to be changed.
+    /// Computes the changes.
     pub fn reconcile(mut self) -> Changes {
         self.adopt_deployment();
         for alloc in self.input.allocs.iter().filter(|a| ended_unheard(a, self.input.lookup)) {
@@ -182,10 +185,11 @@ impl<'p, 'a> Reconciler<'p, 'a> {
         self.changes
     }
 
-    /// What is stopped or replaced anyway needs no note, and nothing is written twice.
+    /// Drops bookkeeping updates of allocations that are stopped or replaced, so that no allocation
+    /// is in the plan twice.
     fn drop_moot_notes(&mut self) {
         let Changes { notes, stop, replace, in_place, .. } = &mut self.changes;
-        // Of one that changes in place, the note goes with the change.
+        // Merge the bookkeeping update into the in-place update, if there is one.
         notes.retain(|note| {
             let changed = in_place.iter_mut().find(|alloc| alloc.id == note.id);
             let is_alone = changed.is_none();
@@ -202,7 +206,8 @@ impl<'p, 'a> Reconciler<'p, 'a> {
         notes.retain(|note| !gone.contains(&note.id));
     }
 
-    /// Nothing of these should be, nor come back: one that failed would be replaced later.
+    /// Stops all of `allocs`. That includes failed ones, which would otherwise be rescheduled
+    /// later.
     fn stop_all(&mut self, allocs: &[Arc<Allocation>]) {
         let sorted = by_node(allocs.to_vec(), self.input.lookup, self.now);
         let is_open = |alloc: &Arc<Allocation>| {
@@ -243,7 +248,7 @@ impl<'p, 'a> Reconciler<'p, 'a> {
         self.changes.stop.push(Stop { alloc, client_status, reason: reason::LOST, follow_up });
     }
 
-    /// An evaluation of this job that waits until `at`.
+    /// Creates an evaluation of this job that is delayed until `at`.
     fn follow_up(&mut self, at: Timestamp, kind: FollowUp) -> EvalId {
         let id = EvalId::from(self.placer.fresh_id());
         let (triggered_by, text) = match kind {

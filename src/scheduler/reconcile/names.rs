@@ -1,10 +1,11 @@
-//! ◆ Names of a group's allocations: `job.group[0]`, `job.group[1]` … the lowest free one first.
+//! Assigns allocation names (`job.group[0]`, `job.group[1]`, …), lowest free index first.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
 use stead_model::Allocation;
 
-/// The names of a group's allocations.
+/// The name indices in use by a group's allocations.
 #[derive(Debug, Clone)]
 pub(super) struct Names {
     job: String,
@@ -14,7 +15,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// The names that `allocs` have, of a group that should have `count`.
+    /// Builds the index from `allocs`, for a group with the desired `count`.
     pub(super) fn taken_by<'a>(
         job: &str,
         group: &str,
@@ -29,24 +30,23 @@ impl Names {
         }
     }
 
-    /// The name with that number.
     pub(super) fn name(&self, index: u64) -> String {
         format!("{}.{}[{index}]", self.job, self.group)
     }
 
-    /// Somebody gave this name up.
+    /// Frees the index of `alloc`.
     pub(super) fn release(&mut self, alloc: &Allocation) {
         if let Some(index) = alloc.index() {
             self.taken.remove(&index);
         }
     }
 
-    /// The numbers of the `n` highest names, which are given up first.
+    /// Returns the `n` highest indices in use, which are the first to be stopped.
     pub(super) fn highest(&self, n: usize) -> BTreeSet<u64> {
         self.taken.iter().rev().take(n).copied().collect()
     }
 
-    /// The next `n` names: free ones below the count, then ones that are taken twice.
+    /// Takes `n` names: free indices below the count first, then duplicates.
     pub(super) fn next(&mut self, n: usize) -> Vec<String> {
         let free = (0..self.count).filter(|index| !self.taken.contains(index));
         let mut chosen: Vec<u64> = free.take(n).collect();
@@ -56,7 +56,8 @@ impl Names {
         chosen.into_iter().map(|index| self.name(index)).collect()
     }
 
-    /// Names for `n` canaries: those that are to be replaced, then free ones, then ones beyond the count.
+    /// Takes names for `n` canaries: those of the allocations to be replaced, then free ones, then
+    /// indices beyond the count.
     pub(super) fn next_canaries<'a>(
         &mut self,
         n: usize,

@@ -1,4 +1,5 @@
-//! ◆ A group's allocations, sorted by what happened to them and their nodes.
+//! Classifies a group's allocations by node status and by failure.
+//! Pure: no I/O, clock or randomness.
 
 use std::sync::Arc;
 
@@ -9,37 +10,37 @@ use stead_model::{AllocId, Allocation, Deployment, EvalId, Nanos, NodeStatus, Ta
 use crate::input::Lookup;
 use crate::reschedule;
 
-/// Allocations, by name and age.
+/// Allocations, sorted by name index and age.
 pub type Set = Vec<Arc<Allocation>>;
 
-/// A failed allocation that is due within this time is replaced now.
+/// A reschedule that is due within this window happens immediately.
 const DUE_NOW: Nanos = Nanos::from_secs(1);
 
-/// Allocations by what became of their node.
+/// Allocations classified by the status of their node.
 #[derive(Debug, Default)]
 pub struct ByNode {
-    /// Nothing.
+    /// Unaffected by their node's status.
     pub untainted: Set,
-    /// They are to move.
+    /// Marked for migration.
     pub migrate: Set,
-    /// Their node is down or gone, or they were unknown for too long.
+    /// On a node that is down or deleted, or `unknown` for longer than `lost_after`.
     pub lost: Set,
-    /// Their node is not heard of, and they may wait for it.
+    /// On a disconnected node, in a group that tolerates disconnects.
     pub disconnecting: Set,
-    /// Their node is heard of again.
+    /// On a node that has reconnected.
     pub reconnecting: Set,
-    /// Nothing is to be done with them.
+    /// No action needed.
     pub ignore: Set,
 }
 
-/// Removes from `set` all that are in one of `others`.
+/// Removes from `set` every allocation that is in one of `others`.
 pub(super) fn without(set: &mut Set, others: &[&[Arc<Allocation>]]) {
     let gone: HashSet<&AllocId> =
         others.iter().flat_map(|other| other.iter()).map(|alloc| &alloc.id).collect();
     set.retain(|alloc| !gone.contains(&alloc.id));
 }
 
-/// Sorts by what became of the node.
+/// Classifies allocations by the status of their node.
 pub fn by_node(set: Set, lookup: &dyn Lookup, now: Timestamp) -> ByNode {
     let mut sorted = ByNode::default();
     for alloc in set {
@@ -93,8 +94,9 @@ fn fate(alloc: &Allocation, lookup: &dyn Lookup, now: Timestamp) -> Fate {
         return Fate::Lost;
     }
     if waits && runs && alloc.client_status == ClientStatus::Unknown {
-        // One that has a replacement meanwhile does not count; one that has none does. A node that is heard of again is about
-        // to tell how it is: it must not find another in its place.
+        // An `unknown` allocation counts towards the group only if it gets no replacement. It also
+        // counts if its node has reconnected and is about to report, to avoid replacing it at the
+        // last moment.
         let is_awaited = node == Some(NodeStatus::Ready) && alloc.next_allocation.is_empty();
         let counts = is_awaited || !is_replaced_meanwhile(alloc);
         return if counts { Fate::Untainted } else { Fate::Ignore };
@@ -106,20 +108,21 @@ fn fate(alloc: &Allocation, lookup: &dyn Lookup, now: Timestamp) -> Fate {
     }
 }
 
-/// How long the group waits for a node that is not heard of.
+/// Returns the group's `disconnect.lost_after`, if it is set.
 pub(super) fn lost_after(alloc: &Allocation) -> Option<Nanos> {
     let after = alloc.group()?.disconnect.as_ref()?.lost_after;
     (after.0 > 0).then_some(after)
 }
 
-/// Whether an allocation was told to end, and its node went down before it said that it had: nobody else will ever say so.
+/// Whether the allocation's node went down before it confirmed a requested stop. The client status
+/// will then never become terminal by itself.
 pub fn ended_unheard(alloc: &Allocation, lookup: &dyn Lookup) -> bool {
     let is_open = matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running);
     let node = lookup.node(&alloc.node_id).map(|node| node.status);
     alloc.is_server_terminal() && is_open && matches!(node, None | Some(NodeStatus::Down))
 }
 
-/// Notes how an allocation is now.
+/// Appends the current client status to the allocation's state history.
 pub(super) fn note_status(alloc: &mut Allocation, now: Timestamp) {
     alloc.alloc_states.push(AllocStateChange {
         field: "ClientStatus".to_owned(),
@@ -128,8 +131,9 @@ pub(super) fn note_status(alloc: &mut Allocation, now: Timestamp) {
     });
 }
 
-/// Until when an allocation may run on a node that is down: by then it has ended itself (`stop_on_client_after`). None when that
-/// time is over, or the node is gone for good.
+/// Returns the latest time at which an allocation on a down node can still be running, given
+/// `stop_on_client_after`. Returns `None` if that is unset, the time has passed or the node was
+/// deleted.
 pub(super) fn runs_until(
     alloc: &Allocation,
     lookup: &dyn Lookup,
@@ -139,16 +143,17 @@ pub(super) fn runs_until(
     let after = group.disconnect.as_ref()?.stop_on_client_after?;
     let node = lookup.node(&alloc.node_id)?;
     let ends = |task: &Task| Nanos(task.shutdown_delay.0.saturating_add(task.kill_timeout.0));
-    // Leader, others and sidecars end one after another.
+    // The leader, the other tasks and the sidecars stop in sequence, so add up their times.
     let add = |sum: Nanos, one: Nanos| Nanos(sum.0.saturating_add(one.0));
     let ending = group.tasks.iter().map(ends).fold(Nanos::ZERO, add);
-    // The node counts from when it last heard of a server, which was earlier.
+    // This is an upper bound: the node counts from its last server contact, which was earlier.
     let until = Timestamp(node.status_updated_at.saturating_mul(1_000_000_000)).plus(after);
     let until = until.plus(group.shutdown_delay.unwrap_or_default()).plus(ending);
     (until > now).then_some(until)
 }
 
-/// Whether the replacement of an allocation that came back is to stay in its place, as the group says.
+/// Whether the replacement should be kept instead of the reconnected original, according to
+/// `disconnect.reconcile`.
 pub(super) fn is_better(replacement: &Allocation, original: &Allocation) -> bool {
     let disconnect = original.group().and_then(|group| group.disconnect.as_ref());
     let runs = replacement.client_status == ClientStatus::Running;
@@ -163,7 +168,7 @@ pub(super) fn is_better(replacement: &Allocation, original: &Allocation) -> bool
             runs && since(replacement)
                 .is_some_and(|new| since(original).is_none_or(|old| new < old))
         }
-        // `best_score`, which is what Nomad does unless told otherwise.
+        // `best_score`, Nomad's default.
         _ => {
             let score = |alloc: &Allocation| {
                 let scores = alloc.metrics.score_meta_data.iter();
@@ -175,13 +180,13 @@ pub(super) fn is_better(replacement: &Allocation, original: &Allocation) -> bool
     }
 }
 
-/// Whether the group wants a replacement while its node is not heard of.
+/// Whether the group replaces allocations while their node is disconnected.
 pub(super) fn is_replaced_meanwhile(alloc: &Allocation) -> bool {
     let disconnect = alloc.group().and_then(|group| group.disconnect.as_ref());
     disconnect.is_none_or(|disconnect| disconnect.replace.unwrap_or(true))
 }
 
-/// Whether it was unknown, and is known again since or about to be.
+/// Whether the last recorded status is `unknown`, but the client has reported a status since.
 fn needs_reconnect(alloc: &Allocation) -> bool {
     alloc
         .alloc_states
@@ -203,18 +208,18 @@ fn is_expired(alloc: &Allocation, now: Timestamp) -> bool {
         && since.is_some_and(|change| now >= change.time.plus(after))
 }
 
-/// Allocations by whether they failed and are replaced.
+/// Allocations classified by whether they are rescheduled.
 #[derive(Debug, Default)]
 pub(super) struct ByFailure {
-    /// Stay as they are.
+    /// Not rescheduled now.
     pub(super) untainted: Set,
-    /// Are replaced now.
+    /// Rescheduled now.
     pub(super) now: Set,
-    /// Are replaced at a time.
+    /// Rescheduled at the given time.
     pub(super) later: Vec<(Arc<Allocation>, Timestamp)>,
 }
 
-/// Sorts untainted allocations by whether they failed and are replaced.
+/// Classifies untainted allocations by whether and when they are rescheduled.
 pub(super) fn by_failure(
     set: Set,
     is_batch: bool,
@@ -262,7 +267,7 @@ fn standing(alloc: &Allocation, is_batch: bool) -> Standing {
     }
 }
 
-/// Whether all tasks ended well.
+/// Whether all tasks completed successfully without being killed.
 pub fn ran_successfully(alloc: &Allocation) -> bool {
     if alloc.task_states.is_empty() {
         return alloc.client_status == ClientStatus::Complete;

@@ -1,4 +1,5 @@
-//! ◆ Which allocations of a group end because they are too many or too old.
+//! Selects the allocations of a group to stop: stale canaries, lost allocations and those above the
+//! count. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use super::names::Names;
 use super::set::{Set, by_node, without};
 use super::{Reconciler, reason};
 
-/// What [`Reconciler::surplus`] looks at.
+/// Arguments of [`Reconciler::stop_surplus`].
 pub(super) struct Surplus<'s> {
     pub(super) untainted: &'s mut Set,
     pub(super) migrate: &'s mut Set,
@@ -20,7 +21,7 @@ pub(super) struct Surplus<'s> {
 }
 
 impl Reconciler<'_, '_> {
-    /// Stops canaries that no deployment waits for any more. Returns those that count.
+    /// Stops the unpromoted canaries of old or failed deployments. Returns the current canaries.
     pub(super) fn stale_canaries(&mut self, group: &TaskGroup, all: &mut Set) -> Set {
         let mut stale: HashSet<AllocId> = HashSet::default();
         let old = self.old_deployment.as_ref().and_then(|d| d.task_groups.get(&group.name));
@@ -54,12 +55,12 @@ impl Reconciler<'_, '_> {
             self.count(&group.name, |d| d.stop += 1);
             self.stop_lost(alloc);
         }
-        // One that was told to stop is none any more: another takes its place when there is room.
+        // A stopping canary no longer counts, so another is placed when there is capacity.
         sorted.untainted.into_iter().filter(|alloc| !alloc.is_server_terminal()).collect()
     }
 
-    /// Stops what is lost, and what is more than the count: old ones whose name a promoted canary has, moving ones,
-    /// then the highest names.
+    /// Stops lost allocations and those above the count. The order is: old allocations that share a
+    /// name with a promoted canary, migrating ones, then the highest indices.
     pub(super) fn surplus(&mut self, group: &TaskGroup, names: &mut Names, what: Surplus<'_>) {
         let Surplus { untainted, migrate, lost, canaries, is_canarying } = what;
         for alloc in lost {
@@ -76,7 +77,7 @@ impl Reconciler<'_, '_> {
         if remove == 0 {
             return;
         }
-        // Those that ended already are not stopped again, but they do count as too many.
+        // Terminal allocations are not stopped again, but they count towards the surplus.
         stoppable.retain(|alloc| {
             !alloc.is_server_terminal()
                 && !matches!(alloc.client_status, ClientStatus::Complete | ClientStatus::Lost)
@@ -109,7 +110,7 @@ impl Reconciler<'_, '_> {
     }
 }
 
-/// Moves at most `budget` of those that match from one set to the other.
+/// Moves matching allocations from `from` to `to`, decrementing `budget` until it reaches zero.
 fn take(
     from: &mut Set,
     to: &mut Set,

@@ -1,4 +1,4 @@
-//! ◇ Who may do what: changes of policies, roles and tokens, and what the holder of a token may do.
+//! ACL endpoints: changes to policies, roles and tokens, and token resolution.
 
 use std::io::ErrorKind;
 
@@ -14,14 +14,16 @@ impl Server {
         self.propose(Intent::Acl(change)).await.map(|proposed| proposed.index)
     }
 
-    /// Makes the first token of an operator. Nomad: it can be made again by whoever writes the index of the last time into
-    /// the file `acl-bootstrap-reset` beside the leader's data; the file is used up by it.
+    /// Creates the initial management token.
+    ///
+    /// As in Nomad, the bootstrap can be repeated by writing the previous bootstrap index to
+    /// `acl-bootstrap-reset` in the leader's data directory. The file is then removed.
     pub async fn bootstrap_acl(&self, token: AclToken) -> Result<Index, ServerError> {
         let file = self.inner.config.acl_reset_file.as_ref();
         let text = match file.map(std::fs::read_to_string) {
             Some(Ok(text)) => text,
             Some(Err(error)) if error.kind() != ErrorKind::NotFound => {
-                tracing::warn!(%error, "the file that allows another bootstrap cannot be read");
+                tracing::warn!(%error, "failed to read the ACL bootstrap reset file");
                 String::new()
             }
             Some(Err(_)) | None => String::new(),
@@ -31,22 +33,23 @@ impl Server {
         if let Some(file) = file.filter(|_| reset != 0)
             && let Err(error) = std::fs::remove_file(file)
         {
-            tracing::warn!(%error, "the file that allowed this bootstrap cannot be removed");
+            tracing::warn!(%error, "failed to remove the ACL bootstrap reset file");
         }
         Ok(index)
     }
 
-    /// What whoever shows `token` may do: one that was made, the one of root, or a task's own. Without one, what anybody may.
+    /// Resolves an ACL token, the management token or a workload identity to its permissions. No
+    /// token means the anonymous policy.
     pub async fn access(&self, token: Option<&str>) -> Result<Result<Access, Denied>, ServerError> {
         if token.is_some_and(|token| self.management_token().is(token)) {
             return Ok(Ok(Access::Everything));
         }
-        // No secret has a dot, and every token of a task has two.
+        // ACL secrets contain no dot, while a JWT contains two.
         let Some(identity) = token.filter(|token| token.contains('.')) else {
             return Ok(self.state().access(token, now()));
         };
         let task = self.whose_token(identity).await?;
-        let over = || Denied("no task that runs here has that token".to_owned());
+        let over = || Denied("the token does not belong to a running task".to_owned());
         Ok(task.map(|task| task.access().clone()).ok_or_else(over))
     }
 }

@@ -1,4 +1,4 @@
-//! ◇ Allocations: what nodes ask and say of them, and stopping one.
+//! Allocation endpoints: the nodes' blocking query, their status updates, and `alloc stop`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,37 +16,37 @@ use super::eval_of;
 use super::jobs::JobChanged;
 use crate::{Server, ServerError, now};
 
-/// How long [`Server::node_allocs`] waits for a change.
+/// Maximum blocking time of [`Server::node_allocs`].
 const WAIT: Duration = Duration::from_mins(5);
 
-/// What a node was told last of its allocations: how many there were, and when a server last changed one of them.
-/// That one is gone shows in the first number only.
+/// Summary of the last response sent to a node: the number of allocations and their highest
+/// server-side modify index. A deletion changes only the count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenAllocs {
     count: usize,
     newest: Index,
-    /// Under which leader. Another may have forgotten something.
+    /// Raft term of the response. After a leader change the cluster may have lost state.
     #[serde(default)]
     term: u64,
 }
 
-/// What the servers want of a node.
+/// The allocations assigned to a node.
 #[derive(Debug, Clone, Default)]
 pub struct NodeAllocs {
-    /// The index of the state in which that was so.
+    /// Index of the state that was read.
     pub index: Index,
-    /// The identity of the cluster in that state; empty before it has one.
+    /// The cluster ID, or empty if none is set yet.
     pub cluster: String,
     /// Every allocation of the node, each with its job.
     pub allocs: Vec<Arc<Allocation>>,
-    /// What is seen with that.
+    /// Cursor for the next query.
     pub seen: SeenAllocs,
-    /// The term of raft in which that was so.
+    /// Raft term in which the state was read.
     pub term: u64,
 }
 
 impl Server {
-    /// Stops an allocation; its job gets another in its place.
+    /// Stops an allocation, which the scheduler then replaces.
     pub async fn stop_alloc(
         &self,
         id: &AllocId,
@@ -73,11 +73,11 @@ impl Server {
         Ok(JobChanged { index, eval_id, eval_create_index: index, ..JobChanged::default() })
     }
 
-    /// Every allocation of a node, each with its job, as soon as that is not what it has `seen` any more; at the latest
-    /// after some minutes. Give the index and what is seen now to the next call.
+    /// Returns the node's allocations once they differ from `seen`, or after five minutes. Pass the
+    /// returned index and cursor to the next call.
     ///
-    /// A node must say of each that is to stop that it ended, also of those it never started: until then their room
-    /// is not given to others.
+    /// The node must report a terminal status for every stopped allocation, including those it
+    /// never started. Their resources stay reserved until then.
     pub async fn node_allocs(
         &self,
         node: &NodeId,
@@ -90,7 +90,7 @@ impl Server {
             if self.raft().stats().term == term {
                 return allocs;
             }
-            // Another leader took over meanwhile: what is so under it is looked at anew.
+            // The leader changed during the query, so read again without blocking.
             after = 0;
         }
     }
@@ -107,7 +107,7 @@ impl Server {
             let (count, newest) =
                 indexes.fold((0, 0), |(count, most), index| (count + 1, index.max(most)));
             let now = SeenAllocs { count, newest, term };
-            // Nothing new is an index that nobody waits for.
+            // Index 0 means unchanged: it never satisfies a blocking query.
             (if after == 0 || now != seen { state.index().max(1) } else { 0 }, now)
         };
         let topics = [Topic::AllocsOfNode(node.clone())];
@@ -121,7 +121,8 @@ impl Server {
         }
     }
 
-    /// Takes over what a node says of its allocations. Jobs of which one failed, or came back, are looked at.
+    /// Applies a node's status updates, and creates evaluations for jobs with failed or reconnected
+    /// allocations.
     pub async fn update_allocs(&self, allocs: Vec<Allocation>) -> Result<Index, ServerError> {
         let state = self.state();
         let evals = evals_for(&state, &allocs);
@@ -130,7 +131,7 @@ impl Server {
     }
 }
 
-/// One evaluation for each job that what was told is news for.
+/// Creates one evaluation for each job that the updates affect.
 fn evals_for(state: &State, told: &[Allocation]) -> Vec<Evaluation> {
     let mut jobs: BTreeMap<JobKey, EvalTrigger> = BTreeMap::new();
     for told in told {
@@ -155,7 +156,7 @@ fn news(known: &Allocation, told: &Allocation) -> Option<EvalTrigger> {
     let kind = known.job.as_ref().map_or(JobType::Service, |job| job.kind);
     match kind {
         JobType::Service | JobType::Batch if failed => Some(EvalTrigger::AllocFailure),
-        // It was stopped in a future that a restored snapshot knows nothing of.
+        // The allocation was stopped after the point to which a snapshot restore rewound the state.
         JobType::Service if ended => Some(EvalTrigger::AllocStop),
         JobType::Batch if ended && told.client_status == ClientStatus::Lost => {
             Some(EvalTrigger::AllocStop)

@@ -1,4 +1,5 @@
-//! ◆ What a namespace adds to the tokens of its tasks: some of it always, the rest where an identity asks for it by name.
+//! Extra workload identity claims from the namespace: required ones always, and optional ones when
+//! the identity lists them. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +7,10 @@ use serde_json::Value;
 use stead_model::task::WorkloadIdentity;
 use stead_model::{Allocation, Node};
 
-/// What says who a task is, and nobody else may say.
+/// Registered claims that a namespace must not override.
 const OWN: [&str; 7] = ["aud", "exp", "iat", "iss", "jti", "nbf", "sub"];
 
-/// The claims that `namespace`, as its row has it, adds to a token of `task`.
+/// Returns the claims that the namespace row adds to a token of `task`.
 pub(super) fn added(
     namespace: &Value,
     identity: &WorkloadIdentity,
@@ -29,7 +30,7 @@ pub(super) fn added(
         .collect()
 }
 
-/// `text` with each `${name}` replaced. What has no value becomes nothing.
+/// Replaces each `${name}` in `text`. Unknown names become empty.
 fn filled(text: &str, value: impl Fn(&str) -> Option<String>) -> String {
     let (mut done, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("${") {
@@ -41,7 +42,7 @@ fn filled(text: &str, value: impl Fn(&str) -> Option<String>) -> String {
     done + rest
 }
 
-/// Nomad: these names, and no others.
+/// Resolves the same variables as Nomad.
 fn value(name: &str, alloc: &Allocation, task: &str, node: Option<&Node>) -> Option<String> {
     let job = alloc.job.as_deref()?;
     if let Some(key) = name.strip_prefix("job.meta.") {

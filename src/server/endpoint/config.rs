@@ -1,4 +1,4 @@
-//! ◇ Plain rows: namespaces, node pools, settings. And what an operator asks of the state as a whole.
+//! Endpoints for namespaces, node pools, cluster settings and state maintenance.
 
 use serde_json::Value;
 use stead_model::{EvalId, Index};
@@ -8,7 +8,8 @@ use stead_state::{Intent, RowTable};
 use crate::{SCHEDULER_CONFIG, Server, ServerError};
 
 impl Server {
-    /// Writes a row. With `check_index`, refuses unless the row's `ModifyIndex` is that (0: unless it does not exist).
+    /// Writes a row. If `check_index` is set, the row's `ModifyIndex` must equal it, where 0
+    /// requires that the row does not exist.
     pub async fn put_row(
         &self,
         table: RowTable,
@@ -26,7 +27,7 @@ impl Server {
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 
-    /// Sets the scheduler's settings; see [`Server::put_row`] for `check_index`.
+    /// Sets the scheduler configuration. See [`Server::put_row`] for `check_index`.
     pub async fn set_scheduler_config(
         &self,
         config: &Config,
@@ -37,12 +38,12 @@ impl Server {
         self.put_row(RowTable::SchedulerConfig, SCHEDULER_CONFIG, row, check_index).await
     }
 
-    /// Counts the allocations of all jobs again.
+    /// Recomputes all job summaries.
     pub async fn reconcile_summaries(&self) -> Result<Index, ServerError> {
         self.propose(Intent::ReconcileSummaries).await.map(|proposed| proposed.index)
     }
 
-    /// Forgets evaluations. Only while the broker is paused, or a worker may have one in its hands.
+    /// Deletes evaluations. Requires a paused broker, so that no worker is processing one of them.
     pub async fn delete_evals(&self, evals: Vec<EvalId>) -> Result<Index, ServerError> {
         if !self.scheduler_config().pause_eval_broker {
             let text = "eval broker is enabled; eval broker must be paused to delete evals";

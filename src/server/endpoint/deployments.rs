@@ -1,4 +1,4 @@
-//! ◇ Deployments: promote, pause, fail, and somebody's word on health.
+//! Deployment endpoints: promote, pause, resume, fail and set allocation health.
 
 use std::sync::Arc;
 
@@ -12,25 +12,25 @@ use crate::leader::deployment_watcher::rollback;
 use crate::propose::Proposed;
 use crate::{Server, ServerError};
 
-/// What became of a deployment.
+/// The result of a deployment change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeploymentChanged {
-    /// The state's index with it.
+    /// The state's index after the change.
     pub index: Index,
-    /// The evaluation that follows; empty when there is none.
+    /// The resulting evaluation, or empty.
     pub eval_id: EvalId,
-    /// When that was made.
+    /// Create index of that evaluation.
     pub eval_create_index: Index,
-    /// The version the job went back to.
+    /// The version that the job was reverted to.
     pub reverted_to: Option<u64>,
 }
 
-/// Somebody's word on the health of a deployment's allocations.
+/// Operator-supplied health of a deployment's allocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Healthy ones.
+    /// Allocations to mark healthy.
     pub healthy: Vec<AllocId>,
-    /// The others.
+    /// Allocations to mark unhealthy.
     pub unhealthy: Vec<AllocId>,
 }
 
@@ -46,7 +46,7 @@ impl Server {
         if let Some(unknown) = groups.iter().flatten().find(is_unknown) {
             let known: Vec<&str> = deployment.task_groups.keys().map(String::as_str).collect();
             let known = known.join(", ");
-            let text = format!("the deployment has no group \"{unknown}\"; it has {known}");
+            let text = format!("the deployment has no group \"{unknown}\": expected one of {known}");
             return Err(ServerError::Invalid(text));
         }
         let eval = self.deployment_eval(&deployment);
@@ -54,7 +54,7 @@ impl Server {
         self.propose(intent).await.map(|proposed| changed(&proposed, None))
     }
 
-    /// Stops the progress of a deployment, or lets it go on.
+    /// Pauses or resumes a deployment.
     pub async fn pause_deployment(
         &self,
         id: &DeploymentId,
@@ -69,13 +69,14 @@ impl Server {
             false => (DeploymentStatus::Running, "Deployment is running"),
         };
         let update = update(&deployment, status, text);
-        // A paused deployment is not looked at.
+        // A paused deployment needs no evaluation.
         let eval = if pause { None } else { self.deployment_eval(&deployment) };
         let intent = Intent::UpdateDeployment { update, revert: None, eval };
         self.propose(intent).await.map(|proposed| changed(&proposed, None))
     }
 
-    /// Gives a deployment up; where a group says so the job goes back to its last stable version.
+    /// Fails a deployment, and reverts the job to its last stable version if a group has
+    /// `auto_revert`.
     pub async fn fail_deployment(
         &self,
         id: &DeploymentId,
@@ -96,7 +97,7 @@ impl Server {
         self.propose(intent).await.map(|proposed| changed(&proposed, reverted))
     }
 
-    /// Takes somebody's word on the health of allocations.
+    /// Sets the health of allocations manually.
     pub async fn set_deployment_health(
         &self,
         id: &DeploymentId,
@@ -135,7 +136,8 @@ impl Server {
         Ok(deployment)
     }
 
-    /// The evaluation that follows a change of a deployment, as urgent as the one that began it.
+    /// Creates the evaluation for a deployment change, with the priority of the one that started
+    /// the deployment.
     pub(crate) fn deployment_eval(&self, deployment: &Deployment) -> Option<Box<Evaluation>> {
         let eval = self.job_eval(&deployment.job_key(), EvalTrigger::DeploymentWatcher)?;
         let begun = Some(deployment.eval_priority).filter(|priority| *priority > 0);

@@ -1,4 +1,4 @@
-//! ◇ Children of jobs: launches of periodic ones, dispatches of parameterized ones.
+//! Endpoints that create child jobs: periodic launch and dispatch.
 
 use std::sync::Arc;
 
@@ -10,19 +10,19 @@ use super::jobs::JobChanged;
 use crate::dispatch::{Dispatch, dispatched, launched};
 use crate::{Server, ServerError, now};
 
-/// What a dispatch made.
+/// The result of a dispatch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dispatched {
-    /// The ID of the job.
+    /// ID of the child job.
     pub job_id: String,
-    /// When it was made.
+    /// Create index of the child job.
     pub job_create_index: stead_model::Index,
-    /// Its registration; without an evaluation when there was none to do.
+    /// The child's registration. Has no evaluation if none was needed.
     pub changed: JobChanged,
 }
 
 impl Server {
-    /// Launches a periodic job as of `at`.
+    /// Launches a periodic job with launch time `at`.
     pub(crate) async fn launch(
         &self,
         parent: &Job,
@@ -31,7 +31,7 @@ impl Server {
         self.add_child(launched(parent, at, now()), EvalTrigger::PeriodicJob).await
     }
 
-    /// Launches a periodic job now, whatever its times are and whether or not an earlier launch has ended.
+    /// Launches a periodic job now, ignoring its schedule and `prohibit_overlap`.
     pub async fn force_periodic_job(&self, key: &JobKey) -> Result<JobChanged, ServerError> {
         let state = self.state();
         let job = state.job(key).cloned().ok_or_else(ServerError::job_not_found)?;
@@ -41,7 +41,7 @@ impl Server {
         if job.is_stopped() {
             return Err(ServerError::Invalid(format!("job \"{}\" is stopped", job.id)));
         }
-        // Launches are named by the second: a second one in the same takes the next.
+        // Child IDs have a resolution of one second, so use the next free second.
         let mut at = now();
         while state.job(&launched(&job, at, at).key()).is_some() {
             at = at.plus(Nanos::from_secs(1));
@@ -49,7 +49,7 @@ impl Server {
         self.launch(&job, at).await
     }
 
-    /// Makes a job from a parameterized one.
+    /// Dispatches a parameterized job.
     pub async fn dispatch_job(
         &self,
         key: &JobKey,
@@ -66,7 +66,7 @@ impl Server {
         let job_id = job.id.clone();
         match self.add_child(job, EvalTrigger::JobRegister).await {
             Ok(changed) => Ok(Dispatched { job_id, job_create_index: changed.index, changed }),
-            // Somebody was quicker with the same token.
+            // A concurrent dispatch with the same idempotency token won.
             Err(error @ ServerError::Conflict(_)) => {
                 self.dispatched_with(key, &with.idempotency_token).ok_or(error)
             }
@@ -74,7 +74,7 @@ impl Server {
         }
     }
 
-    /// What was made with this token before.
+    /// Returns the child that was already dispatched with this idempotency token.
     fn dispatched_with(&self, parent: &JobKey, token: &str) -> Option<Dispatched> {
         let state = self.state();
         let is_same = |child: &&Arc<Job>| child.dispatch_idempotency_token == *token;

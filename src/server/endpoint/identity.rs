@@ -1,4 +1,4 @@
-//! ◇ Who a task is: tokens that say so to others, and what it may read here.
+//! Workload identity: signs and verifies task tokens, and determines a task's permissions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::claims;
 use crate::secrets::{Keyring, KeyringError, implicit_acl};
 use crate::{Server, ServerError, now};
 
-/// Whom tokens name that are for these servers.
+/// Audience of tokens intended for the cluster's own API.
 const HERE: &str = "nomadproject.io";
 
-/// A task that the servers know.
+/// A task of a known allocation, with its permissions.
 #[derive(Debug, Clone)]
 pub struct Workload {
     alloc: Arc<Allocation>,
@@ -29,7 +29,7 @@ pub struct Workload {
 impl Workload {
     fn new(state: &State, alloc: Arc<Allocation>, task: &str) -> Self {
         let (namespace, group) = (alloc.namespace.clone(), alloc.task_group.as_str());
-        // An allocation whose job is not known reads nothing.
+        // An allocation without a job has no permissions.
         let access = alloc.job.as_deref().map_or(Access::nothing(), |job| {
             let paths = implicit_acl::paths(job, group, task).into();
             let job = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
@@ -38,27 +38,27 @@ impl Workload {
         Self { alloc, task: task.to_owned(), access }
     }
 
-    /// What it may do: see what is its own, and what policies allow its job.
+    /// Returns the task's implicit permissions plus those of the policies attached to its job.
     pub fn access(&self) -> &Access {
         &self.access
     }
 
-    /// Its namespace.
+    /// Returns the task's namespace.
     pub fn namespace(&self) -> &str {
         &self.alloc.namespace
     }
 
-    /// The node it was placed on.
+    /// Returns the node that the task is placed on.
     pub fn node(&self) -> &NodeId {
         &self.alloc.node_id
     }
 
-    /// Whether it may read a variable.
+    /// Whether the task may read the variable.
     pub fn may_read(&self, key: &VariableKey) -> bool {
         self.access.allows(Right::Variable(key, VariableCapability::Read))
     }
 
-    /// The same, with the reason why not.
+    /// Like [`Self::may_read`], but returns an error that explains the denial.
     pub fn check_read(&self, key: &VariableKey) -> Result<(), ServerError> {
         if self.may_read(key) {
             return Ok(());
@@ -69,7 +69,9 @@ impl Workload {
         };
         let (task, namespace, paths) = (&self.task, self.namespace(), own.join("`, `"));
         Err(ServerError::Denied(format!(
-            "variable `{key}` is not for task `{task}`, which reads `{paths}` of namespace `{namespace}`; every job reads `nomad/jobs`, and `stead acl policy apply -job …` allows more"
+            "task `{task}` is not authorized to read variable `{key}`: it can read `{paths}` \
+             in namespace `{namespace}`; hint: every job can read `nomad/jobs`, and `stead \
+             acl policy apply -job …` grants more"
         )))
     }
 
@@ -86,7 +88,7 @@ impl Workload {
     ) -> Claims {
         let Allocation { id, namespace, task_group, job, .. } = &*self.alloc;
         let job = job.as_deref();
-        // Nomad: what another job launched is that one to others.
+        // As in Nomad, a periodic or dispatched job is identified by its parent's ID.
         let job_id = job.map(|job| if job.parent_id.is_empty() { &job.id } else { &job.parent_id });
         let job_id = job_id.map_or("", String::as_str);
         let region = job.map_or("", |job| job.region.as_str());
@@ -111,26 +113,28 @@ impl Workload {
 }
 
 impl Server {
-    /// A task of an allocation.
+    /// Looks up a task of an allocation.
     pub fn workload(&self, alloc: &AllocId, task: &str) -> Result<Workload, ServerError> {
         let state = self.state();
         let has_task = |alloc: &&Arc<Allocation>| {
             alloc.group().is_some_and(|group| group.task(task).is_some())
         };
         let found = state.alloc(alloc).filter(has_task);
-        let missing = || ServerError::NotFound(format!("alloc {alloc}: no task `{task}` is known"));
+        let missing = || ServerError::NotFound(format!("task `{task}` not found in alloc {alloc}"));
         Ok(Workload::new(&state, Arc::clone(found.ok_or_else(missing)?), task))
     }
 
-    /// The same, as it is to what its job says that it reads. Without access control, whoever registers jobs reads everything; a
-    /// task that asks by itself does not.
+    /// Like [`Self::workload`], but for reads that the job specification makes, such as templates.
+    ///
+    /// Without ACLs these are unrestricted, because the job's submitter can read everything.
+    /// Requests that the task itself sends stay restricted.
     pub fn workload_of_job(&self, alloc: &AllocId, task: &str) -> Result<Workload, ServerError> {
         let workload = self.workload(alloc, task)?;
         let is_open = !self.has_acl();
         Ok(if is_open { Workload { access: Access::Everything, ..workload } } else { workload })
     }
 
-    /// A new token that says who a task is, for those whom its identity `name` is meant for.
+    /// Signs a new token for the task's identity `name`.
     pub async fn sign_identity(
         &self,
         workload: &Workload,
@@ -152,7 +156,8 @@ impl Server {
         self.with_keyring(move |keyring| keyring.sign(&root_key, algorithm, &claims)).await
     }
 
-    /// The task that shows `token`; nothing when the token is not good here, or the task has ended.
+    /// Resolves a workload identity token to its task. Returns `None` if the token is invalid for
+    /// this cluster or the allocation has terminated.
     pub async fn whose_token(&self, token: &str) -> Result<Option<Workload>, ServerError> {
         let Some(token) = Token::read(token).filter(|token| token.claims.is_for(HERE, now()))
         else {
@@ -169,7 +174,7 @@ impl Server {
         Ok(found.ok().filter(|workload| !workload.alloc.is_client_terminal()))
     }
 
-    /// The public keys that tokens are checked with, as JSON, and the index of the last change.
+    /// Returns the index of the last root key change and the public keys as JSON Web Keys.
     pub async fn public_keys(&self) -> Result<(Index, Vec<Value>), ServerError> {
         let state = self.state();
         let mut root_keys: Vec<_> = state.root_keys().cloned().collect();
@@ -182,12 +187,12 @@ impl Server {
         Ok((state.table_index(Table::RootKeys), keys))
     }
 
-    /// The name by which others know these servers, as a URL.
+    /// Returns the issuer URL of the tokens, if one is configured.
     pub fn issuer(&self) -> Option<&str> {
         self.inner.config.issuer.as_deref()
     }
 
-    /// Lets the keyring work where it holds nobody up: it may have to make a key first.
+    /// Runs a keyring operation on the blocking pool, because RSA operations are slow.
     async fn with_keyring<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Keyring) -> Result<T, KeyringError> + Send + 'static,

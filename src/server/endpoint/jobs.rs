@@ -1,4 +1,4 @@
-//! ◇ Jobs: register, plan, evaluate, scale, go back, tag, stop.
+//! Job endpoints: register, plan, evaluate, scale, revert, tag and deregister.
 
 use std::sync::Arc;
 
@@ -18,72 +18,74 @@ use crate::propose::Proposed;
 use crate::scheduler_view::Snapshot;
 use crate::{Server, ServerError, now, scheduler_config};
 
-/// A job to register.
+/// A request to register a job.
 #[derive(Debug, Clone, Default)]
 pub struct RegisterJob {
-    /// The job, validated and with every default.
+    /// The job, validated and with defaults filled in.
     pub job: Job,
-    /// What it was written as.
+    /// The job's source text.
     pub submission: Option<JobSubmission>,
-    /// Refuse unless the job's `job_modify_index` is this (0: unless it does not exist).
+    /// If set, the job's `job_modify_index` must equal this. 0 requires that the job does not
+    /// exist.
     pub enforce_index: Option<Index>,
-    /// The evaluation's priority, when it is not the job's.
+    /// Overrides the job's priority for the evaluation.
     pub eval_priority: Option<i64>,
-    /// What stays as it is, whatever the job says.
+    /// Values to preserve from the current version.
     pub kept: Kept,
 }
 
-/// What a new version of a job takes over from the one before: an autoscaler may have changed it.
+/// Values that a new job version inherits from the current one, because an autoscaler may have
+/// changed them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// The counts of groups.
+    /// Group counts.
     pub counts: bool,
-    /// The resources of tasks.
+    /// Task resources.
     pub resources: bool,
 }
 
-/// How a job is stopped.
+/// Options for stopping a job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DeregisterJob {
-    /// Whether it is removed, too.
+    /// Whether the job is also deleted.
     pub purge: bool,
-    /// Whether its allocations stop without their shutdown delay.
+    /// Whether the allocations skip their shutdown delay.
     pub no_shutdown_delay: bool,
-    /// The evaluation's priority, when it is not the job's.
+    /// Overrides the job's priority for the evaluation.
     pub eval_priority: Option<i64>,
 }
 
-/// What became of a job.
+/// The result of a job change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobChanged {
-    /// The state's index with it.
+    /// The state's index after the change.
     pub index: Index,
-    /// When its specification last changed.
+    /// Index of the last change to the specification.
     pub job_modify_index: Index,
-    /// Its version.
+    /// The job's version.
     pub version: u64,
-    /// The evaluation that follows; empty for templates of other jobs.
+    /// The resulting evaluation. Empty for periodic and parameterized jobs.
     pub eval_id: EvalId,
-    /// When that was made; 0 when there is none.
+    /// Create index of that evaluation, or 0.
     pub eval_create_index: Index,
 }
 
-/// What registering a job would do.
+/// The result of planning a job without registering it.
 #[derive(Debug, Clone)]
 pub struct DryRun {
-    /// The job as it is; none when it is new.
+    /// The current job, or `None` if it is new.
     pub before: Option<Arc<Job>>,
-    /// The job as it would be.
+    /// The job as it would be registered.
     pub after: Arc<Job>,
-    /// What would change, in numbers.
+    /// Counts of the planned changes.
     pub annotations: Option<PlanAnnotations>,
-    /// Groups of which something could not be placed, with the reason.
+    /// Placement failures by group.
     pub failed: std::collections::BTreeMap<String, AllocMetric>,
-    /// Evaluations that would be made.
+    /// Evaluations that would be created.
     pub created_evals: Vec<Evaluation>,
-    /// When the clock would launch it first, if it is periodic.
+    /// First launch time of a periodic job.
     pub next_launch: Option<Timestamp>,
-    /// The index to enforce when it is registered so: 0 for a new job.
+    /// The index to enforce when registering this plan. 0 for a new job.
     pub job_modify_index: Index,
 }
 
@@ -101,7 +103,7 @@ impl JobChanged {
 }
 
 impl Server {
-    /// Registers a job, or a new version of it when its specification differs.
+    /// Registers a job, creating a new version if its specification changed.
     pub async fn register_job(&self, wanted: RegisterJob) -> Result<JobChanged, ServerError> {
         let RegisterJob { mut job, submission, enforce_index, eval_priority, .. } = wanted;
         let state = self.state();
@@ -109,7 +111,7 @@ impl Server {
             keep(&mut job, existing, wanted.kept);
         }
         admit(&state, &job)?;
-        // Held while the log is written, it would keep all that changes meanwhile.
+        // Holding the snapshot during the proposal would pin every row that is replaced meanwhile.
         drop(state);
         let eval = (!job.is_parent()).then(|| {
             let eval = eval_of(&job, EvalTrigger::JobRegister, now());
@@ -127,7 +129,7 @@ impl Server {
         self.propose(intent).await.map(|proposed| JobChanged::of(&proposed))
     }
 
-    /// What registering `job` would do. Changes nothing.
+    /// Plans the registration of `job` without changing the state.
     pub fn plan_job(&self, job: Job) -> Result<DryRun, ServerError> {
         let state = self.state();
         admit(&state, &job)?;
@@ -135,7 +137,7 @@ impl Server {
         let before = state.job(&key).cloned();
         let mut eval = eval_of(&job, EvalTrigger::JobRegister, now());
         eval.annotate_plan = true;
-        // The same code that registers it, on a copy that nobody else sees.
+        // Run the real registration on a private copy of the state.
         let mut would_be = State::clone(&state);
         let intent = Intent::RegisterJob {
             job: Box::new(job),
@@ -165,7 +167,8 @@ impl Server {
         })
     }
 
-    /// Stops a job, or removes it with all its versions. Nomad: one that does not exist is no error; all is zero then.
+    /// Stops a job, or purges it with all its versions. As in Nomad, a missing job is not an error
+    /// and yields a zero result.
     pub async fn deregister_job(
         &self,
         key: &JobKey,
@@ -184,8 +187,8 @@ impl Server {
         self.propose(intent).await.map(|proposed| JobChanged::of(&proposed))
     }
 
-    /// Lets a scheduler look at a job. With `Failed::Replace`, failed allocations are replaced even where their
-    /// policy would not.
+    /// Creates an evaluation of a job. [`ForceReschedule::Replace`] reschedules failed allocations
+    /// regardless of their policy.
     pub async fn evaluate_job(
         &self,
         key: &JobKey,
@@ -221,7 +224,7 @@ impl Server {
         Ok(JobChanged { index, job_modify_index, version, eval_id, eval_create_index: index })
     }
 
-    /// Registers an older version again. `enforce` refuses unless this is the current one.
+    /// Registers an older version again. If `enforce` is set, it must equal the current version.
     pub async fn revert_job(
         &self,
         key: &JobKey,
@@ -257,7 +260,7 @@ impl Server {
         self.register_job(wanted).await
     }
 
-    /// Says that a version ran well, or not.
+    /// Marks a job version as stable or unstable.
     pub async fn set_job_stability(
         &self,
         key: &JobKey,
@@ -268,7 +271,7 @@ impl Server {
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 
-    /// Names a version (a version and a description), or takes the name away.
+    /// Sets a tag on a version (`tag` is the version and a description), or removes the tag.
     pub async fn tag_job_version(
         &self,
         key: &JobKey,
@@ -279,7 +282,7 @@ impl Server {
         self.propose(intent).await.map(|proposed| proposed.index)
     }
 
-    /// Changes a group's count, or records an event only when there is none.
+    /// Changes a group's count. Without a count, only records the scaling event.
     pub async fn scale_job(
         &self,
         key: &JobKey,
@@ -292,7 +295,7 @@ impl Server {
             .job(key)
             .cloned()
             .ok_or_else(|| ServerError::NotFound(format!("job \"{}\" not found", key.id)))?;
-        // One that only makes others has nothing to place.
+        // A periodic or parameterized parent has nothing to place.
         let count_of_own = count.filter(|_| !job.is_parent());
         let eval = count_of_own.map(|_| Box::new(eval_of(&job, EvalTrigger::JobScaling, now())));
         let (key, group) = (key.clone(), group.to_owned());
@@ -301,7 +304,7 @@ impl Server {
     }
 }
 
-/// Gives groups and tasks of a job what they have in the version before it.
+/// Copies the preserved counts and resources from the existing version.
 fn keep(job: &mut Job, existing: &Job, kept: Kept) {
     for group in &mut job.task_groups {
         let Some(known) = existing.task_groups.iter().find(|known| known.name == group.name) else {
@@ -318,16 +321,16 @@ fn keep(job: &mut Job, existing: &Job, kept: Kept) {
     }
 }
 
-/// What is done with failed allocations of a job that is evaluated.
+/// Treatment of failed allocations when a job is evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failed {
-    /// Nothing.
+    /// Follow the reschedule policy.
     Leave,
-    /// They are replaced.
+    /// Reschedule them regardless of the policy.
     Replace,
 }
 
-/// What a job must stand up to that depends on the state. The texts are Nomad's.
+/// Runs the admission checks that depend on the state. The messages are Nomad's.
 fn admit(state: &State, job: &Job) -> Result<(), ServerError> {
     let mut problems = Vec::new();
     if state.row(RowTable::Namespaces, &job.namespace).is_none() {

@@ -1,5 +1,5 @@
-//! ◇ What can be asked for, one file per noun. Each turns a request into one command; what depends on the state is
-//! decided when that is applied.
+//! The server's write operations, one file per resource. Each turns a request into a command.
+//! Decisions that depend on the state are made when the command is applied.
 
 mod acl;
 pub(crate) mod allocs;
@@ -24,14 +24,16 @@ use stead_state::State;
 use super::{Server, now};
 
 impl Server {
-    /// An evaluation of a job as it is now; none when there is no such job or it is only a template for others.
+    /// Creates an evaluation of the current job. Returns `None` if the job does not exist, or is
+    /// periodic or parameterized.
     pub(crate) fn job_eval(&self, key: &JobKey, triggered_by: EvalTrigger) -> Option<Evaluation> {
         let state = self.state();
         let job = state.job(key).filter(|job| !job.is_parent())?;
         Some(eval_of(job, triggered_by, now()))
     }
 
-    /// Evaluations of everything that runs on a node or could: its jobs, and all system jobs.
+    /// Creates an evaluation for each job with allocations on the node, and for each system job
+    /// that could run there.
     pub(crate) fn node_evals(
         state: &State,
         id: &NodeId,
@@ -39,7 +41,7 @@ impl Server {
     ) -> Vec<Evaluation> {
         let Some(node) = state.node(id) else { return Vec::new() };
         let now = now();
-        // One that was purged may have something left there to stop.
+        // Include purged jobs, which may still have allocations to stop.
         let present = state.allocs_by_node(id).filter(|alloc| !alloc.is_client_terminal());
         let mut jobs: BTreeMap<JobKey, Arc<Job>> = present
             .filter_map(|alloc| {
@@ -63,7 +65,7 @@ impl Server {
     }
 }
 
-/// A new evaluation of `job`.
+/// Creates a pending evaluation of `job`.
 fn eval_of(job: &Job, triggered_by: EvalTrigger, now: Timestamp) -> Evaluation {
     Evaluation {
         id: EvalId::from(stead_sys::ids::uuid()),

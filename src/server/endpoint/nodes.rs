@@ -1,4 +1,4 @@
-//! ◇ Nodes: registered, heard of, drained, made eligible, removed.
+//! Node endpoints: register, heartbeat, status, eligibility, drain and purge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use tokio::sync::oneshot;
 use crate::leader::heartbeat;
 use crate::{Reign, Server, ServerError, now};
 
-/// For how long the servers believe that a node is alive.
+/// The response to a registration or heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeLease {
-    /// The next heartbeat is due before this has passed.
+    /// The next heartbeat is due within this time.
     pub ttl: Duration,
-    /// Since when this server leads; nothing when it cannot be sure to do.
+    /// The leader's epoch, or the default if its leadership is not confirmed.
     pub reign: Reign,
-    /// Whether other nodes are ready.
+    /// Whether any other node is ready.
     pub has_neighbours: bool,
 }
 
@@ -33,14 +33,14 @@ impl From<NodeLease> for Lease {
     }
 }
 
-/// What became of a node.
+/// The result of a node change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeChanged {
-    /// The state's index with it.
+    /// The state's index after the change.
     pub index: Index,
-    /// Evaluations that follow.
+    /// The resulting evaluations.
     pub eval_ids: Vec<EvalId>,
-    /// When they were made; 0 when there are none.
+    /// Create index of those evaluations, or 0.
     pub eval_create_index: Index,
 }
 
@@ -52,7 +52,7 @@ impl NodeChanged {
 }
 
 impl Server {
-    /// Registers a node or what changed of it. It is ready for allocations when this returns.
+    /// Registers or updates a node. The node is ready for allocations when this returns.
     pub async fn register_node(&self, mut node: Node) -> Result<NodeLease, ServerError> {
         node.computed_class = computed_class(&node);
         if node.node_pool.is_empty() {
@@ -65,7 +65,8 @@ impl Server {
         let most = self.inner.config.most_nodes;
         if known.is_none() && state.nodes().count() >= most {
             return Err(ServerError::Conflict(format!(
-                "this cluster has {most} nodes and takes no more; purge those that are gone"
+                "the cluster has reached its limit of {most} nodes; hint: purge nodes that no \
+                 longer exist"
             )));
         }
         if known.as_ref().is_none_or(|known| differs(known, &node)) {
@@ -80,7 +81,7 @@ impl Server {
         self.lease(&id).await
     }
 
-    /// Says that a node is alive. [`ServerError::NotFound`] when the servers do not know it: register again.
+    /// Records a heartbeat. [`ServerError::NotFound`] means that the node must register again.
     pub async fn heartbeat(&self, id: &NodeId) -> Result<NodeLease, ServerError> {
         let state = self.state();
         let node = state.node(id).ok_or_else(ServerError::node_not_found)?;
@@ -96,18 +97,20 @@ impl Server {
         let heard = heartbeat::runner::Event::Heard(id.clone(), answer);
         loops.nodes.send(heard).await.map_err(|_| ServerError::NoLeader)?;
         let ttl: Nanos = answered.await.map_err(|_| ServerError::NoLeader)?;
-        // One that is cut off promises nothing: the others may be replacing what the node runs.
+        // A partitioned leader must not grant a lease, because the majority may be replacing the
+        // node's allocations.
         if !self.raft().is_led() {
             return Err(ServerError::NoLeader);
         }
         let state = self.state();
         let has_neighbours = state.nodes().any(|node| node.id != *id && node.is_ready());
-        // One that stood still does not know that it was replaced, and would seem to have forgotten all since.
+        // A stalled leader may have been deposed unknowingly. Its old epoch would make the node
+        // conclude that the cluster lost state.
         let reign = if self.raft().is_sure_to_lead() { loops.reign } else { Reign::default() };
         Ok(NodeLease { ttl: ttl.to_std(), reign, has_neighbours })
     }
 
-    /// Marks a node as heard of or not; its jobs are looked at.
+    /// Sets a node's status and creates evaluations for its jobs.
     pub async fn update_node_status(
         &self,
         id: &NodeId,
@@ -129,7 +132,7 @@ impl Server {
         Ok(NodeChanged::new(index, &ids))
     }
 
-    /// Makes a node eligible for new allocations or not.
+    /// Sets whether a node accepts new allocations.
     pub async fn update_node_eligibility(
         &self,
         id: &NodeId,
@@ -156,7 +159,7 @@ impl Server {
         Ok(NodeChanged::new(index, &ids))
     }
 
-    /// Begins the drain of a node, or ends it where no strategy is given.
+    /// Starts a drain, or cancels it if `strategy` is `None`.
     pub async fn update_node_drain(
         &self,
         id: &NodeId,
@@ -196,7 +199,7 @@ impl Server {
         Ok(NodeChanged::new(index, &ids))
     }
 
-    /// Lets schedulers look at everything on a node.
+    /// Creates evaluations for all jobs on a node.
     pub async fn evaluate_node(&self, id: &NodeId) -> Result<NodeChanged, ServerError> {
         if self.state().node(id).is_none() {
             return Err(ServerError::node_not_found());
@@ -215,7 +218,7 @@ impl Server {
         Ok(NodeChanged::new(index, &ids))
     }
 
-    /// Forgets a node; what ran on it is lost.
+    /// Deletes a node. Its allocations become lost.
     pub async fn purge_node(&self, id: &NodeId) -> Result<NodeChanged, ServerError> {
         let state: Arc<State> = self.state();
         let evals = Self::node_evals(&state, id, EvalTrigger::NodeUpdate);
@@ -233,7 +236,7 @@ fn ids_of(evals: &[Evaluation]) -> Vec<EvalId> {
     evals.iter().map(|eval| eval.id.clone()).collect()
 }
 
-/// Whether jobs may fit on a node that did not, or the other way round.
+/// Whether the change can affect which jobs are feasible on the node.
 fn hosts_others(known: &Node, told: &Node) -> bool {
     let works = |node: &Node| -> Vec<(String, bool)> {
         let drivers = node.drivers.iter();
@@ -245,7 +248,7 @@ fn hosts_others(known: &Node, told: &Node) -> bool {
         || works(known) != works(told)
 }
 
-/// Whether a node tells anything new of itself, beside what servers decide about it.
+/// Whether a registration differs from the stored node, ignoring the fields that servers own.
 fn differs(known: &Node, told: &Node) -> bool {
     if known.news(told).next().is_some() {
         return true;

@@ -1,4 +1,5 @@
-//! ◇ The servers among themselves: how each is, who leads, who leaves. Who votes is changed by `raft::growth`.
+//! Operator endpoints: server health, leadership transfer and peer removal. Voter changes are
+//! planned in `raft::resize`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,33 +9,33 @@ use stead_raft::{Leadership, MemberChange, MemberStatus, Progress, Role};
 
 use crate::{Server, ServerError};
 
-/// How long another server may take to lead.
+/// Timeout for the target of a transfer to become leader.
 const TAKE_OVER: Duration = Duration::from_secs(3);
-/// Who was not heard of for longer is not asked to.
+/// A server that has not responded for this long is not a transfer target.
 const HEARD: Duration = Duration::from_secs(2);
 
-/// How a server is, as the leader knows.
+/// Health of a server, as seen by the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerHealth {
-    /// Its identity.
+    /// Raft ID.
     pub id: String,
-    /// Its name.
+    /// Server name.
     pub name: String,
-    /// Where other servers reach it.
+    /// RPC address.
     pub address: String,
-    /// Whether it leads.
+    /// Whether the server is the leader.
     pub is_leader: bool,
-    /// Whether it counts for a quorum.
+    /// Whether the server is a voter.
     pub is_voter: bool,
-    /// How long ago it was heard of; none when it was not.
+    /// Time since the last contact, or `None` if there has been none.
     pub silence: Option<Duration>,
-    /// Since when it answers; none when it does not.
+    /// Time since which the server has been reachable, or `None` if it is unreachable.
     pub since: Option<Timestamp>,
     /// The leader's term.
     pub term: u64,
-    /// The last entry of the log that it has.
+    /// Index of the server's last log entry.
     pub index: u64,
-    /// How many it lacks.
+    /// Number of entries by which the server lags.
     pub behind: u64,
 }
 
@@ -43,7 +44,8 @@ fn unnamed(id: &str) -> ServerError {
 }
 
 impl Server {
-    /// How every server is; what is not known of the others when this one does not lead is missing.
+    /// Returns the health of every server. Contact and lag of the peers are known only on the
+    /// leader.
     pub fn servers_health(&self) -> Vec<ServerHealth> {
         let (raft, stats) = (self.raft(), self.raft().stats());
         let progress = raft.progress();
@@ -75,7 +77,7 @@ impl Server {
         members.into_iter().find(|member| member.id.to_string() == id).ok_or_else(|| unnamed(id))
     }
 
-    /// Takes a server out that has no vote.
+    /// Removes a non-voting server.
     pub async fn remove_server(&self, id: &str) -> Result<(), ServerError> {
         let server = self.server_named(id)?;
         let is_voter = |one: &MemberStatus| one.role == Role::Voter;
@@ -83,16 +85,17 @@ impl Server {
             && self.raft().members().iter().filter(|one| is_voter(one)).count() == 1
         {
             let text = format!(
-                "server `{}` is the only one that votes: without it nobody would decide anything; to let others take over, \
-                 `stead operator grow -to 3` first",
+                "failed to remove server `{}`: it is the only voter; hint: run `stead \
+                 operator grow -to 3` first",
                 server.member.name
             );
             return Err(ServerError::Conflict(text));
         }
         if is_voter(&server) {
             let text = format!(
-                "server `{}` votes, and without it an even number would: `stead operator shrink -to 1` ends with one, \
-                 `stead operator grow -to 3` gives the vote of a lost server to another that has joined",
+                "failed to remove server `{}`: that would leave an even number of voters; \
+                 hint: run `stead operator shrink -to 1` to keep one voter, or `stead \
+                 operator grow -to 3` to replace a lost voter with a server that has joined",
                 server.member.name
             );
             return Err(ServerError::Conflict(text));
@@ -102,8 +105,9 @@ impl Server {
         removed.map_err(ServerError::Members)
     }
 
-    /// Lets another lead before this server stops, so that nobody waits for an election: the one that has come furthest. Has no
-    /// effect where this one does not lead, or no other can that `may_lead`, by its id.
+    /// Transfers leadership to the most up-to-date voter before shutdown, which avoids an election
+    /// timeout. Does nothing if this server is not the leader, or if `may_lead` accepts no other
+    /// voter's ID.
     pub async fn retire(&self, may_lead: impl Fn(u64) -> bool) {
         let reached = self.raft().progress();
         let furthest =
@@ -115,24 +119,26 @@ impl Server {
         let next = others.filter_map(|member| Some((furthest(&member)?, member.id))).max();
         let Some((_, next)) = next.filter(|_| self.is_leading()) else { return };
         if let Err(error) = self.hand_over(&next.to_string()).await {
-            tracing::info!(%error, "no other server took over");
+            tracing::info!(%error, "failed to transfer leadership before shutdown");
         }
     }
 
-    /// Lets another server lead, and waits until it does. Refused for one that has no vote or does not answer.
+    /// Transfers leadership to server `id` and waits for the transfer. Fails if that server is a
+    /// non-voter or is unreachable.
     pub async fn hand_over(&self, id: &str) -> Result<(), ServerError> {
         let server = self.server_named(id)?;
         if server.is_leader {
             return Ok(());
         }
         if server.role != Role::Voter {
-            let text = format!("server `{}` has no vote, so it cannot lead", server.member.name);
+            let text = format!("failed to transfer leadership: server `{}` is not a voter", server.member.name);
             return Err(ServerError::Conflict(text));
         }
-        // Who leads steps down at once, whether or not the other is there to take over.
+        // The leader steps down immediately, even if the target is unreachable, so check first.
         if self.is_leading() && !self.raft().progress().get(&server.id).is_some_and(is_heard) {
             let text = format!(
-                "server `{}` does not answer, so it cannot lead; `stead operator autopilot health` shows who does",
+                "failed to transfer leadership: server `{}` is unreachable; hint: `stead \
+                 operator autopilot health` lists the healthy servers",
                 server.member.name
             );
             return Err(ServerError::Conflict(text));
@@ -146,12 +152,12 @@ impl Server {
         if tokio::time::timeout(TAKE_OVER, leads).await.is_ok_and(|led| led.is_ok()) {
             return Ok(());
         }
-        let text = format!("server `{}` did not take over in time", server.member.name);
+        let text = format!("failed to transfer leadership: timed out waiting for server `{}`", server.member.name);
         Err(ServerError::Conflict(text))
     }
 }
 
-/// Whether a server may be asked to lead.
+/// Whether the server responded recently enough to be a transfer target.
 fn is_heard(progress: &Progress) -> bool {
     progress.silence.is_some_and(|silence| silence < HEARD)
 }

@@ -1,4 +1,4 @@
-//! ◇ Root keys: made, rotated, removed.
+//! Root key endpoints: rotate and remove.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use stead_state::Intent;
 use crate::{Server, ServerError, now};
 
 impl Server {
-    /// Makes a new root key that takes over as `rotation` says. Returns it as it was made.
+    /// Generates a root key and activates it according to `rotation`. Returns the key as it was
+    /// proposed.
     pub async fn rotate_root_key(
         &self,
         rotation: Rotation,
@@ -19,12 +20,12 @@ impl Server {
         self.propose(intent).await.map(|proposed| (proposed.index, key))
     }
 
-    /// Removes a root key that nothing is sealed with.
+    /// Removes a root key that no variable uses.
     pub async fn remove_root_key(&self, id: &KeyId) -> Result<Index, ServerError> {
         self.propose(Intent::RemoveRootKey(id.clone())).await.map(|proposed| proposed.index)
     }
 
-    /// The root key that seals. The first one is made by who needs it first.
+    /// Returns the active root key, creating the first one on demand.
     pub(crate) async fn active_root_key(&self) -> Result<Arc<RootKey>, ServerError> {
         if let Some(key) = self.state().active_root_key() {
             return Ok(Arc::clone(key));

@@ -1,4 +1,5 @@
-//! ◇ The catalogue of services. Nodes fill it with what they say of their allocations; here people take something out.
+//! Service catalog endpoint. Nodes populate the catalog through allocation updates; this only
+//! deletes entries.
 
 use stead_model::{Index, ServiceKey};
 use stead_state::Intent;
@@ -6,7 +7,7 @@ use stead_state::Intent;
 use crate::{Server, ServerError};
 
 impl Server {
-    /// Takes an entry out of the catalogue until its allocation offers it anew.
+    /// Removes an entry from the catalog until its allocation registers it again.
     pub async fn delete_service(&self, key: &ServiceKey, id: &str) -> Result<Index, ServerError> {
         let state = self.state();
         let owner = state

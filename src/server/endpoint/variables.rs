@@ -1,4 +1,5 @@
-//! ◇ Variables. They are sealed and opened here: what is before this room sees items, what is behind it never does.
+//! Variable endpoints. Items are encrypted and decrypted here: callers see plaintext, and the log
+//! and state never do.
 
 use stead_model::{
     Index, Items, Nanos, Sealed, SealedVariable, Variable, VariableKey, VariableLock,
@@ -11,43 +12,45 @@ use stead_sys::error;
 use crate::secrets::{KeyringError, validate};
 use crate::{Proposed, Server, ServerError};
 
-/// What is to be written.
+/// A request to write a variable.
 #[derive(Debug, Clone, Default)]
 pub struct PutVariable {
-    /// Where.
+    /// Namespace and path.
     pub key: VariableKey,
-    /// What.
+    /// The new items.
     pub items: Items,
-    /// Write only if the variable's `modify_index` is this (0: only if it does not exist).
+    /// If set, the variable's `modify_index` must equal this. 0 requires that it does not exist.
     pub check_index: Option<Index>,
-    /// The lock that the writer holds; empty for none.
+    /// ID of the lock that the writer holds, or empty.
     pub lock_id: String,
 }
 
-/// Why nothing was written though nothing was wrong: somebody else was there.
+/// A valid write that lost to another writer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Contested {
-    /// It is not at the index that was assumed. This is what is there; without indexes if there is nothing.
+    /// The check index did not match. Holds the current variable, with zero indexes if it does not
+    /// exist.
     Changed(Box<Variable>),
-    /// Another holds its lock.
+    /// Another caller holds the lock.
     Locked,
 }
 
 impl Server {
-    /// A variable, open. Changes of it are told as [`crate::state::RowKey::Variable`].
+    /// Returns a decrypted variable. Watch [`crate::state::RowKey::Variable`] for changes.
     pub fn variable(&self, namespace: &str, path: &str) -> Result<Option<Variable>, ServerError> {
         let state = self.state();
         let sealed = state.variable(&VariableKey::new(namespace, path));
         sealed.map(|sealed| self.open_variable(&state, sealed)).transpose()
     }
 
-    /// Variables of a namespace whose path begins with `prefix`. Changes of any are told as [`crate::state::Table::Variables`].
+    /// Lists the variables of a namespace whose path starts with `prefix`. Watch
+    /// [`crate::state::Table::Variables`] for changes.
     pub fn variables(&self, namespace: &str, prefix: &str) -> Vec<VariableMetadata> {
         let state = self.state();
         state.variables_by_prefix(namespace, prefix).map(|found| found.metadata.clone()).collect()
     }
 
-    /// Opens a variable of `state`.
+    /// Decrypts a variable of `state`.
     pub fn open_variable(
         &self,
         state: &State,
@@ -82,7 +85,7 @@ impl Server {
         self.written(&key, items, proposed)
     }
 
-    /// Removes a variable; one that is not there is gone already.
+    /// Deletes a variable. Succeeds if it does not exist.
     pub async fn delete_variable(
         &self,
         key: &VariableKey,
@@ -95,7 +98,8 @@ impl Server {
         Ok(written.map(|_| index))
     }
 
-    /// Takes the lock of a variable, which is made if it is not there. Without `items` it keeps what it holds.
+    /// Acquires a variable's lock, creating the variable if needed. Empty `items` leave its content
+    /// unchanged.
     pub async fn acquire_lock(
         &self,
         key: &VariableKey,
@@ -118,7 +122,7 @@ impl Server {
         self.written(key, items, proposed)
     }
 
-    /// Holds on to a lock, or lets it go.
+    /// Renews or releases a lock.
     pub async fn change_lock(
         &self,
         key: &VariableKey,
@@ -140,7 +144,8 @@ impl Server {
         Ok(())
     }
 
-    /// Seals `items` and proposes what `intent` makes of that; once more if another root key became active meanwhile.
+    /// Encrypts `items` and proposes the operation built from them. Retries if the active root key
+    /// changed in between.
     async fn propose_sealed(
         &self,
         key: &VariableKey,

@@ -1,4 +1,4 @@
-//! ◇ The one shape of a loop: wait for events, a deadline or the end; take a turn; wait again.
+//! The event loop shared by the leader's subsystems, and helpers for retries.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use tokio::sync::mpsc;
 use crate::error::ServerError;
 use crate::now;
 
-/// Events that one turn takes at most.
+/// Maximum number of events per turn.
 const AT_ONCE: usize = 256;
-/// Events that may wait.
+/// Capacity of a loop's mailbox.
 const MAILBOX: usize = 4096;
 
-/// A mailbox for a loop.
+/// Creates a mailbox for a loop.
 pub(crate) fn mailbox<E>() -> (mpsc::Sender<E>, mpsc::Receiver<E>) {
     mpsc::channel(MAILBOX)
 }
 
-/// Takes turns until it is told to stop. A turn gets the events that came, none when its deadline passed, and says when
-/// the next deadline is. The first turn comes at once, without events.
+/// Calls `turn` until `stop` is cancelled: once at the start, then for each batch of events and at
+/// each deadline. `turn` returns the next deadline.
 pub(crate) async fn drive<E>(
     mut mailbox: mpsc::Receiver<E>,
     stop: Stop,
@@ -32,7 +32,7 @@ pub(crate) async fn drive<E>(
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropping it loses nothing: events are taken only when it returns.
+            // `recv_many` is cancel-safe: it removes events only when it returns.
             taken = mailbox.recv_many(&mut events, AT_ONCE) => if taken == 0 { return },
             () = sleep_until(deadline) => {}
         }
@@ -40,10 +40,11 @@ pub(crate) async fn drive<E>(
     }
 }
 
-/// How long the leader's loops wait when the servers could not agree on something: a full disk, no quorum.
+/// Delay after a failed proposal, for example on a full disk or without a quorum.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Waits a moment after a failure, so that a loop that looks again at once does not spin. Returns whether to go on.
+/// Backs off after a failure so that the loop does not spin. Returns `false` if `stop` was
+/// cancelled.
 pub(crate) async fn pause(stop: &Stop) -> bool {
     tokio::select! {
         biased;
@@ -52,7 +53,8 @@ pub(crate) async fn pause(stop: &Stop) -> bool {
     }
 }
 
-/// Does `work`, again and again while the servers cannot agree on it. Whoever leads next begins with what stands in the state.
+/// Runs `work`, retrying transient proposal errors until `stop` is cancelled. Abandoning it is
+/// safe, because the next leader starts from the committed state.
 pub(crate) async fn persevere<T, F>(
     stop: &Stop,
     mut work: impl FnMut() -> F,
@@ -67,7 +69,7 @@ where
             return answer;
         };
         if !std::mem::replace(&mut is_told, true) {
-            tracing::warn!(%error, "what the leader decided cannot be written; it is tried again and again");
+            tracing::warn!(%error, "failed to commit a leader operation; retrying");
         }
         if !pause(stop).await {
             return answer;
@@ -75,7 +77,7 @@ where
     }
 }
 
-/// Returns at that time; never, if there is none.
+/// Sleeps until `at`, or forever if it is `None`.
 pub(crate) async fn sleep_until(at: Option<Timestamp>) {
     match at {
         Some(at) => tokio::time::sleep(at.since(now()).to_std()).await,

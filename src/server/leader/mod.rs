@@ -1,4 +1,4 @@
-//! ◇ Starts the loops when this server leads and stops them when it does not.
+//! Starts the leader's loops when this server gains leadership, and stops them when it loses it.
 
 pub mod deployment_watcher;
 pub mod drainer;
@@ -25,10 +25,10 @@ use self::event_loop::persevere;
 use super::restore::Pause;
 use super::{Server, worker};
 
-/// How long the loops have to end when leadership is lost.
+/// Time allowed for the loops to exit after leadership is lost.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The mailboxes of the loops. They are gone with leadership.
+/// Mailboxes of the loops, valid for one term.
 #[derive(Debug)]
 pub(crate) struct Loops {
     pub(crate) evals: mpsc::Sender<evals::runner::Event>,
@@ -42,31 +42,32 @@ pub(crate) struct Loops {
     pub(crate) reign: Reign,
 }
 
-/// When a leader took over: what was seen under another before is at most as new, unless the servers forgot it.
+/// The start of a leader's term. An index observed under an earlier leader is at most `since`,
+/// unless the cluster lost state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reign {
-    /// In which term of raft.
+    /// The Raft term.
     pub term: u64,
-    /// The state's index then.
+    /// The state's index when the term began.
     pub since: Index,
 }
 
-/// Spares loops from being woken for nothing.
+/// Flags that avoid unnecessary wake-ups of idle loops.
 #[derive(Debug, Default)]
 pub(crate) struct Flags {
-    /// Whether some node is drained.
+    /// Whether any node is draining.
     pub(crate) draining: AtomicBool,
-    /// Whether the time of the next look for garbage is set.
+    /// Whether the next garbage collection is already scheduled.
     pub(crate) collecting: AtomicBool,
 }
 
-/// Follows who leads until it is told to stop.
+/// Starts and stops the loops on leadership changes and pause requests, until `stop` is cancelled.
 pub(crate) async fn follow(server: Server, mut pauses: mpsc::Receiver<Pause>, stop: Stop) {
     let mut leadership = server.raft().leadership();
     let mut running: Option<(u64, Tasks)> = None;
     loop {
         let leads = leadership.borrow_and_update().term();
-        // What the loops know is of their term: in the next one another may have led for a moment.
+        // The loops' memory is valid for one term only: another server may have led in between.
         if let Some((_, tasks)) = running.take_if(|(term, _)| Some(*term) != leads) {
             end(&server, &tasks).await;
         }
@@ -76,13 +77,13 @@ pub(crate) async fn follow(server: Server, mut pauses: mpsc::Receiver<Pause>, st
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            // Dropping it loses nothing: the next look sees the newest.
+            // Cancel-safe: the next iteration reads the latest value.
             changed = leadership.changed() => if changed.is_err() { break },
             Some(Pause { begun, over }) = pauses.recv() => {
                 if let Some((_, tasks)) = running.take() {
                     end(&server, &tasks).await;
                 }
-                // Whoever asked may have gone; then it is over.
+                // If the caller was cancelled, the pause ends immediately.
                 let _gone = begun.send(()).is_err();
                 tokio::select! {
                     biased;
@@ -118,7 +119,7 @@ fn start(server: &Server, term: u64, stop: &Stop) -> Tasks {
         flags: Arc::clone(&flags),
         reign: Reign { term, since: server.state().index() },
     };
-    // From here on every command tells the loops; what was there before they read from the state.
+    // From here on every command notifies the loops. They read earlier changes from the state.
     server.set_loops(Some(Arc::new(loops)));
     let mut workers = Vec::new();
     for id in 0..server.inner.config.workers {
@@ -152,11 +153,11 @@ fn start(server: &Server, term: u64, stop: &Stop) -> Tasks {
     );
     tasks.spawn("cluster", name_cluster(server.clone(), tasks.stop_token()));
     tasks.spawn("restoration", forget_restoration(server.clone()));
-    tracing::info!("this server leads");
+    tracing::info!("this server leads the cluster");
     tasks
 }
 
-/// A new cluster gets its identity and its settings from its first leader.
+/// Sets the cluster ID and the initial scheduler configuration of a new cluster.
 async fn name_cluster(server: Server, stop: Stop) {
     if server.state().cluster_id().is_some() {
         return;
@@ -164,34 +165,34 @@ async fn name_cluster(server: Server, stop: Stop) {
     if let Some(config) = &server.inner.config.scheduler {
         let set = || server.set_scheduler_config(config, Some(0));
         match persevere(&stop, set).await {
-            // The next leader does it: the cluster has no name yet.
+            // The cluster ID is still unset, so the next leader retries.
             Err(error) if error.may_pass() => return,
-            // An earlier one has done it.
+            // An earlier leader already set it.
             Err(error) if error.kind() == Kind::Conflict => {}
-            Err(error) => tracing::warn!(%error, "`default_scheduler_config` has no effect"),
+            Err(error) => tracing::warn!(%error, "failed to apply `default_scheduler_config`"),
             Ok(_) => {}
         }
     }
     if let Err(error) = server.propose(Intent::SetClusterId(stead_sys::ids::uuid())).await {
-        tracing::warn!(%error, "the cluster could not be named");
+        tracing::warn!(%error, "failed to set the cluster ID");
     }
 }
 
-/// One that an earlier leader did not bring to its end leaves nothing.
+/// Discards a snapshot restore that an earlier leader left unfinished.
 async fn forget_restoration(server: Server) {
     if !server.state().is_restoring() {
         return;
     }
-    tracing::warn!("a snapshot was not restored to its end; the state is as it was before");
+    tracing::warn!("discarding an incomplete snapshot restore; the state is unchanged");
     if let Err(error) = server.propose(Intent::Restore(Restoration::Forget)).await {
-        tracing::warn!(%error, "what came of a snapshot could not be forgotten");
+        tracing::warn!(%error, "failed to discard the incomplete snapshot restore");
     }
 }
 
 async fn end(server: &Server, tasks: &Tasks) {
     server.set_loops(None);
     if !tasks.shutdown(GRACE).await {
-        tracing::warn!("the leader's loops did not end in time");
+        tracing::warn!("leader loops did not stop in time");
     }
-    tracing::info!("this server leads no longer");
+    tracing::info!("this server lost cluster leadership");
 }

@@ -1,40 +1,41 @@
-//! ◆ What a command may set in motion: which loops should look at what. Read from the intention before it goes its way
-//! ([`expect`]), and made certain when it is applied ([`Expected::settle`]).
+//! Determines which leader loops a command must wake. The triggers are extracted before the
+//! operation is proposed ([`pending_triggers`]) and finalized after it is applied
+//! ([`PendingTriggers::settle`]). Pure: no I/O, clock or randomness.
 
 use stead_model::{
     AllocId, ClientStatus, DeploymentId, EvalId, Evaluation, JobKey, NodeId, PlanResult,
 };
 use stead_state::{AclChange, Intent, Reply, RowTable, State};
 
-/// What a command touched.
+/// The notifications that an applied command causes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "each wakes another loop")]
+#[expect(clippy::struct_excessive_bools, reason = "each flag wakes a different loop")]
 pub struct Touched {
-    /// Evaluations that are new or changed.
+    /// New or changed evaluations.
     pub evals: Vec<EvalId>,
-    /// Deployments that may need something.
+    /// Deployments that may need an action.
     pub deployments: Vec<DeploymentId>,
-    /// Nodes that may have gained room.
+    /// Nodes that may have gained capacity.
     pub gained: Vec<NodeId>,
-    /// Nodes that are heard of by other means than a heartbeat, or are gone.
+    /// Nodes that were registered, changed status or were deleted.
     pub nodes: Vec<NodeId>,
-    /// A job that is gone.
+    /// A purged job.
     pub purged: Option<JobKey>,
-    /// A job that is launched by the clock, or was.
+    /// A job that is or was periodic.
     pub periodic: Option<JobKey>,
-    /// Whether drains may go on.
+    /// Whether drains may be able to advance.
     pub drains: bool,
-    /// Whether a drain may have begun.
+    /// Whether a drain may have started.
     pub begins_drain: bool,
-    /// Whether the scheduler's settings changed.
+    /// Whether the scheduler configuration changed.
     pub settings: bool,
-    /// Whether something may be over.
+    /// Whether an object may have become terminal.
     pub garbage: bool,
-    /// Whether there is another root key.
+    /// Whether a root key was added.
     pub root_keys: bool,
 }
 
-/// What a command will touch, if it is not refused.
+/// The triggers of a command that has not been applied yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Expected {
     touched: Touched,
@@ -43,7 +44,7 @@ pub struct Expected {
 }
 
 impl Expected {
-    /// What it touched, given the reply and the state after it.
+    /// Returns the final triggers, given the reply and the resulting state.
     pub fn settle(self, reply: &Reply, state: &State) -> Touched {
         let Self { mut touched, on_full, allocs } = self;
         match reply {
@@ -63,8 +64,8 @@ impl Expected {
     }
 }
 
-/// What `intent` will touch.
-#[expect(clippy::too_many_lines, reason = "a table: one arm for each intention")]
+/// Extracts the triggers of an operation.
+#[expect(clippy::too_many_lines, reason = "one match arm per operation")]
 pub fn expect(intent: &Intent) -> Expected {
     let mut expected = Expected::default();
     let touched = &mut expected.touched;
@@ -73,7 +74,7 @@ pub fn expect(intent: &Intent) -> Expected {
             touched.eval(eval.as_deref());
             touched.periodic = job.periodic.is_some().then(|| job.key());
             if let Some(first) = first_plan {
-                // The job's own evaluation is among them too.
+                // These include the job's own evaluation.
                 let others = first.evals.iter().map(|eval| eval.id.clone());
                 touched.evals = others.collect();
                 touched.deployments.extend(first.plan.deployment.as_ref().map(|d| d.id.clone()));

@@ -1,5 +1,5 @@
-//! ◆ Bytes, sealed and opened again: AES-256-GCM. What a thing is called is sealed with it, so that none can be put in
-//! another's place.
+//! AES-256-GCM encryption. The record's name is the associated data (AAD), so a ciphertext cannot
+//! be moved to another record. Pure: no I/O, clock or randomness.
 
 use std::fmt;
 
@@ -7,13 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-/// Bytes of a key.
+/// Key length in bytes.
 pub(super) const KEY_LEN: usize = 32;
 
-/// A number that is used once with a key.
+/// An AES-GCM nonce. Must never be reused with the same key.
 pub(super) type Once = [u8; NONCE_LEN];
 
-/// A key. It is never shown.
+/// A symmetric key. Hidden from `Debug` output.
 #[derive(Clone)]
 pub(super) struct Key(pub(super) [u8; KEY_LEN]);
 
@@ -25,20 +25,21 @@ impl fmt::Debug for Key {
 
 impl Key {
     fn cipher(&self) -> LessSafeKey {
-        let key = UnboundKey::new(&AES_256_GCM, &self.0).expect("its length is that of the cipher");
+        let key = UnboundKey::new(&AES_256_GCM, &self.0).expect("KEY_LEN is the AES-256 key length");
         LessSafeKey::new(key)
     }
 
-    /// Seals `bytes` under `name`; the result is text.
+    /// Encrypts `bytes` with `name` as associated data. Returns the base64 of nonce, ciphertext and
+    /// tag.
     pub(super) fn seal(&self, once: Once, name: &str, mut bytes: Vec<u8>) -> String {
         let nonce = Nonce::assume_unique_for_key(once);
         self.cipher()
             .seal_in_place_append_tag(nonce, Aad::from(name), &mut bytes)
-            .expect("nothing here is near the cipher's limit of 64 GiB");
+            .expect("plaintexts are far below the 64 GiB limit of AES-GCM");
         STANDARD.encode([&once[..], &bytes].concat())
     }
 
-    /// What was sealed under `name` with this very key; none if anything of that is not so.
+    /// Decrypts `sealed`. Returns `None` if the key or name is wrong, or the data is corrupt.
     pub(super) fn open(&self, name: &str, sealed: &str) -> Option<Vec<u8>> {
         let mut bytes = STANDARD.decode(sealed).ok()?;
         let (once, rest) = bytes.split_at_mut_checked(NONCE_LEN)?;

@@ -1,9 +1,9 @@
-//! ◆ What a task may read without any policy.
+//! The variables that a task may read without a policy. Pure: no I/O, clock or randomness.
 
 use stead_model::Job;
 
-/// The variables that task `task` of `group` of `job` may read, all in its own namespace: the one for all jobs, and those that
-/// bear the names of its job, its group and itself. What another job launched or dispatched reads that one's.
+/// Returns the paths in the task's namespace that it may read: `nomad/jobs` and the paths named
+/// after its job, group and task. A periodic or dispatched child uses its parent's job ID.
 pub fn paths(job: &Job, group: &str, task: &str) -> [String; 4] {
     let id = if job.parent_id.is_empty() { &job.id } else { &job.parent_id };
     [

@@ -1,4 +1,5 @@
-//! ◇ The key that root keys are sealed with: made once, kept in a file that only its owner can read, or in memory.
+//! The key-encryption key, which encrypts root keys. It is generated once and stored in a file with
+//! mode 0600, or held in memory.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -15,55 +16,56 @@ use stead_sys::fs::write_atomic;
 use super::cipher::{KEY_LEN, Key};
 use super::keyring::random;
 
-/// The file's name in the server's data directory.
+/// File name in the server's data directory.
 const FILE: &str = "key-encryption.key";
 
-/// Why the key could not be had.
+/// A failure to load or store the key-encryption key.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file could not be read.
-    #[error("key-encryption key `{}`: read", path.display())]
+    #[error("failed to read key-encryption key `{}`", path.display())]
     Read {
-        /// Which.
+        /// Path of the key file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The file could not be made.
-    #[error("key-encryption key `{}`: write", path.display())]
+    /// The file could not be written.
+    #[error("failed to write key-encryption key `{}`", path.display())]
     Write {
-        /// Which.
+        /// Path of the key file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// Others can read it.
+    /// The file is accessible to users other than its owner.
     #[error(
-        "key-encryption key `{}`: others than its owner may read it; `chmod 600 {}`",
+        "key-encryption key `{}` is accessible to other users; hint: run `chmod 600 {}`",
         path.display(),
         path.display()
     )]
     Open {
-        /// Which.
+        /// Path of the key file.
         path: PathBuf,
     },
-    /// It holds something else.
+    /// The file does not contain a valid key.
     #[error(
-        "key-encryption key `{}`: it does not hold the base64 of {KEY_LEN} bytes; put back the one that was there",
+        "invalid key-encryption key `{}`: expected {KEY_LEN} base64-encoded bytes; hint: \
+         restore the original file",
         path.display()
     )]
     Spoilt {
-        /// Which.
+        /// Path of the key file.
         path: PathBuf,
     },
-    /// What another server shares is no key.
-    #[error("the key that another server shares is not the base64 of {KEY_LEN} bytes")]
+    /// The key received from another server is invalid.
+    #[error("invalid key-encryption key from another server: expected {KEY_LEN} base64-encoded bytes")]
     Shared,
 }
 
-/// The key that root keys are sealed with.
+/// The key that encrypts root keys.
 #[derive(Debug, Clone)]
 pub struct KeyEncryptionKey {
     pub(super) id: KeyId,
@@ -71,12 +73,13 @@ pub struct KeyEncryptionKey {
 }
 
 impl KeyEncryptionKey {
-    /// A new one. What is sealed with it can be opened for as long as this process runs.
+    /// Generates a key that is not persisted. Data encrypted with it is lost when the process
+    /// exits.
     pub fn in_memory() -> Self {
         Self::new(Key(random()))
     }
 
-    /// The one in `directory`, which is made when there is none.
+    /// Loads the key from `directory`, generating it if the file does not exist.
     pub fn open(directory: &Path) -> Result<Self, FileError> {
         let path = directory.join(FILE);
         match std::fs::read_to_string(&path) {
@@ -96,15 +99,18 @@ impl KeyEncryptionKey {
         }
     }
 
-    /// Keeps the one that another server [shared](super::Keyring::share) in `directory`, in place of what was there.
+    /// Stores a key [exported](super::Keyring::share) by another server in `directory`, replacing
+    /// any existing key.
     pub(super) fn replace(directory: &Path, shared: &str) -> Result<Self, FileError> {
         let key = read(shared).ok_or(FileError::Shared)?;
         key.write(&directory.join(FILE))?;
         Ok(key)
     }
 
-    /// A secret that opens everything. It follows from the key, so all servers of a cluster know it, also when nothing of
-    /// their state is left, and nobody can take it from those who can read the key anyway. Each `salt` gives another.
+    /// Derives the management token. Each `salt` yields a different token.
+    ///
+    /// Because it is derived, every server knows the token even if the state is lost, and a user
+    /// who can read the key file cannot be locked out.
     pub(super) fn management_token(&self, salt: &str) -> Secret {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.key.0);
         let tag = hmac::sign(&key, format!("stead management token{salt}").as_bytes());
@@ -123,7 +129,7 @@ impl KeyEncryptionKey {
         STANDARD.encode(self.key.0)
     }
 
-    /// Its id tells it from others, and nothing else.
+    /// The ID is a truncated hash, which identifies the key without revealing it.
     fn new(key: Key) -> Self {
         let hash = sha2::Sha256::digest(key.0);
         let start = hash.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte));
@@ -131,7 +137,7 @@ impl KeyEncryptionKey {
     }
 }
 
-/// The key that a file or another server has as text.
+/// Parses a base64-encoded key.
 pub(super) fn read(text: &str) -> Option<KeyEncryptionKey> {
     let bytes = STANDARD.decode(text.trim()).ok()?;
     bytes.try_into().ok().map(|bytes| KeyEncryptionKey::new(Key(bytes)))

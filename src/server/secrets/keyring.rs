@@ -1,6 +1,7 @@
-//! ◇ Makes root keys, and seals and opens the items of variables with them.
+//! Generates root keys and uses them to encrypt and decrypt variable items.
 //!
-//! A root key is opened where it is used: that costs a microsecond, and so none is kept and none can be an old one.
+//! A root key is decrypted on each use. That takes about a microsecond and avoids a cache that
+//! could go stale.
 
 use std::path::Path;
 
@@ -14,52 +15,54 @@ use super::cipher::Key;
 use super::kek::{FileError, KeyEncryptionKey};
 use super::signing::RsaKeys;
 
-/// Why something stays sealed.
+/// A failure to encrypt, decrypt or sign.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyringError {
-    /// The root key was sealed on another server, or before a file was lost.
+    /// The root key was encrypted with a different key-encryption key, for example because the key
+    /// file was lost.
     #[error(
-        "root key {root_key} is sealed with the key-encryption key {sealed_with}, and this server has {own}: \
-         put back the file `key-encryption.key`, or go on with a new root key (`operator root keyring rotate -now`)"
+        "root key {root_key} is encrypted with key-encryption key {sealed_with}, but this \
+         server has {own}; hint: restore the file `key-encryption.key`, or create a new root \
+         key (`operator root keyring rotate -now`)"
     )]
     OtherKey {
-        /// Which.
+        /// ID of the root key.
         root_key: KeyId,
-        /// With what.
+        /// ID of the key that encrypted it.
         sealed_with: KeyId,
-        /// What there is.
+        /// ID of this server's key.
         own: KeyId,
     },
-    /// A snapshot's root keys are sealed with a key that nobody gave.
+    /// The key-encryption key of a snapshot is not available.
     #[error(
-        "its variables are sealed with the key-encryption key {key}, and {reason}: \
-         give the passphrase it was saved with, or the file `key-encryption.key` of the server that saved it \
-         (`-passphrase-file`)"
+        "the snapshot's variables are encrypted with key-encryption key {key}, and {reason}; \
+         hint: use `-passphrase-file` with the snapshot's passphrase, or with the file \
+         `key-encryption.key` of the server that saved it"
     )]
     Locked {
-        /// With what.
+        /// ID of the required key.
         key: KeyId,
-        /// Why that is not there.
+        /// The reason that the key is not available.
         reason: &'static str,
     },
-    /// The root key is not there.
-    #[error("variable `{variable}` is sealed with root key {root_key}, which is not there")]
+    /// A variable's root key does not exist.
+    #[error("variable `{variable}` is encrypted with root key {root_key}, which does not exist")]
     Missing {
-        /// What was to be opened.
+        /// The variable.
         variable: VariableKey,
-        /// With what.
+        /// ID of the missing root key.
         root_key: KeyId,
     },
-    /// It is not what was sealed.
-    #[error("{0} cannot be opened: something else has changed it")]
+    /// The ciphertext failed authentication.
+    #[error("failed to decrypt {0}: the data is corrupt or was modified")]
     Spoilt(String),
-    /// Nobody was there to do it any more.
-    #[error("this server stops")]
+    /// The server shut down before the operation finished.
+    #[error("server is shutting down")]
     Stopped,
 }
 
 impl KeyringError {
-    /// What it means to who asked.
+    /// Returns the error class, which determines the HTTP status.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Locked { .. } => Kind::Denied,
@@ -69,16 +72,17 @@ impl KeyringError {
     }
 }
 
-/// Makes root keys, seals and opens with them. Clones are the same one.
+/// Generates root keys, and encrypts, decrypts and signs with them. Cheap to clone; clones share
+/// state.
 #[derive(Debug, Clone)]
 pub struct Keyring {
-    /// Changes once at most, before there is anything that it sealed.
+    /// Replaced at most once, before it has encrypted anything.
     master: watch::Sender<KeyEncryptionKey>,
     pub(super) rsa: RsaKeys,
 }
 
 impl Keyring {
-    /// A keyring whose root keys are sealed with `master`.
+    /// Creates a keyring whose root keys are encrypted with this key-encryption key.
     pub fn new(master: KeyEncryptionKey) -> Self {
         Self { master: watch::Sender::new(master), rsa: RsaKeys::default() }
     }
@@ -87,29 +91,31 @@ impl Keyring {
         self.master.borrow().clone()
     }
 
-    /// Changes when another key is [adopted](Self::adopt).
+    /// Subscribes to the key-encryption key, which changes on [`Self::adopt`].
     pub fn follow(&self) -> watch::Receiver<KeyEncryptionKey> {
         self.master.subscribe()
     }
 
-    /// What another server of the same cluster needs to open what is sealed here. Nobody else may see it.
+    /// Exports the key-encryption key for another server of the cluster. The result is secret.
     pub fn share(&self) -> String {
         self.master().text()
     }
 
-    /// The secret that opens everything, on every server of the cluster. Each `salt` gives another.
+    /// Derives the management token, which is the same on every server. Each `salt` yields a
+    /// different token.
     pub fn management_token(&self, salt: &str) -> Secret {
         self.master().management_token(salt)
     }
 
-    /// Takes what another server shared in place of the own key, and keeps it in `directory`.
+    /// Replaces the key-encryption key with one exported by another server, and stores it in
+    /// `directory`.
     pub fn adopt(&self, directory: &Path, shared: &str) -> Result<(), FileError> {
         let master = KeyEncryptionKey::replace(directory, shared)?;
         self.master.send_replace(master);
         Ok(())
     }
 
-    /// A new root key.
+    /// Generates a root key.
     pub fn make(&self, now: Timestamp) -> RootKey {
         let id = KeyId::from(stead_sys::ids::uuid());
         let sealed = self.seal_root_key(&id, &Key(random()));
@@ -122,20 +128,20 @@ impl Keyring {
         Sealed { key_id: master.id, data: data.into() }
     }
 
-    /// Seals what the variable `key` holds.
+    /// Encrypts the items of variable `key`.
     pub fn seal(
         &self,
         root_key: &RootKey,
         key: &VariableKey,
         items: &Items,
     ) -> Result<Sealed, KeyringError> {
-        // Texts under texts always have a text.
+        // Serializing a map of strings cannot fail.
         let bytes = serde_json::to_vec(items).unwrap_or_default();
         let data = self.root_key(root_key)?.seal(random(), &variable_name(key), bytes);
         Ok(Sealed { key_id: root_key.id.clone(), data: data.into() })
     }
 
-    /// Opens what the variable `key` holds.
+    /// Decrypts the items of variable `key`.
     pub fn open(
         &self,
         root_key: &RootKey,
@@ -173,10 +179,10 @@ fn variable_name(key: &VariableKey) -> String {
     format!("variable {key}")
 }
 
-/// Bytes that nobody can guess.
+/// Returns cryptographically secure random bytes.
 pub(super) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).expect("the kernel has random bytes once it has started");
+    SystemRandom::new().fill(&mut bytes).expect("getrandom does not fail after boot");
     bytes
 }
 

@@ -1,22 +1,21 @@
-//! ◇ What the servers know and nobody else may read.
+//! Encryption of variables and signing of workload identities.
 //!
 //! ```text
-//! key-encryption key ──seals──▶ root keys ──seal──▶ items of variables
-//! (a file of the server)       (rows of the state)  (rows of the state)
-//!                                  └──give──▶ signing keys ──sign──▶ tokens that say who a task is
+//! key-encryption key ──encrypts──▶ root keys ──encrypt──▶ variable items
+//! (file on the server)             (state rows)           (state rows)
+//!                                      └──▶ signing keys ──sign──▶ workload identity tokens
 //! ```
 //!
-//! - [`KeyEncryptionKey`] (◇): made once, in a file that only its owner can read. It never enters the state, so a copy of
-//!   the state, of the log or of a snapshot tells nothing. Servers that found a cluster share one.
-//!   The management token follows from it.
-//! - [`Keyring`] (◇): makes root keys, seals and opens items with them. `cipher.rs` (◆) is how.
-//! - `passphrase.rs` (◇): the key-encryption key, as it may stand in a snapshot.
-//! - `signing.rs` (◇): the keyring signs tokens and tells the public keys. [`token`] (◆) is what they say and how they are
-//!   written, `rsa.rs` (◆) a key that follows from a secret.
-//! - [`rules`] (◆): which paths and sizes a variable may have. [`access`] (◆): what a task may read without any policy.
+//! - [`KeyEncryptionKey`] is generated once and stored in a file that only its owner can read. It
+//!   never enters the state, so a copy of the state, the log or a snapshot reveals no variables.
+//!   All servers of a cluster share it, and the management token is derived from it.
+//! - [`Keyring`] generates root keys, encrypts and decrypts items, and signs tokens.
+//! - `passphrase.rs` wraps the key-encryption key for snapshots.
+//! - `validate.rs` checks variable paths and sizes, and `implicit_acl.rs` lists the paths that a
+//!   task may read without a policy.
 //!
-//! Which keys there are, and which of them is active, is the state's: see `model::root_key`. The room seals and opens
-//! what it is given; it keeps no root key and logs nothing. `server` calls it, and so does the agent for the file.
+//! The state tracks which root keys exist and which is active (see `model::root_key`). This module
+//! stores no root key and logs nothing. The server calls it, and the agent opens the key file.
 
 mod cipher;
 pub mod implicit_acl;

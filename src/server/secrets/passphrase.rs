@@ -1,4 +1,5 @@
-//! ◇ The key-encryption key under a passphrase: how variables are opened on other hardware.
+//! Wraps the key-encryption key with a passphrase, so that a snapshot can be restored on another
+//! cluster.
 
 use std::num::NonZeroU32;
 
@@ -13,19 +14,20 @@ use super::cipher::{KEY_LEN, Key};
 use super::kek::{KeyEncryptionKey, read};
 use super::keyring::{Keyring, KeyringError, random};
 
-/// How often a passphrase is hashed: about a tenth of a second, for whoever guesses too.
+/// PBKDF2 iteration count. One attempt takes about 100 ms.
 const ITERATIONS: u32 = 600_000;
-/// Whoever made a file must not be able to keep a server busy with it.
+/// Upper bound on a snapshot's iteration count, so that a crafted file cannot tie up the server.
 const MOST_ITERATIONS: u32 = 10_000_000;
 
-/// What a secret begins with that is sealed.
+/// Prefix of an encrypted credential.
 const HIDDEN: &str = "sealed:";
 
-/// What the key is called where it is sealed.
+/// Associated data of the wrapped key.
 const NAME: &str = "key-encryption key";
 
 impl Keyring {
-    /// What a snapshot says of the key that its root keys are sealed with; with a passphrase also the key, sealed.
+    /// Returns the keyring entry of a snapshot: the ID of the key-encryption key and, with a
+    /// passphrase, the wrapped key.
     pub fn sealed(&self, passphrase: Option<&str>) -> SealedKeyring {
         let master = self.master();
         let under_passphrase = passphrase.map(|passphrase| {
@@ -37,7 +39,8 @@ impl Keyring {
         SealedKeyring { key_id: master.id, under_passphrase }
     }
 
-    /// The key that a snapshot's root keys are sealed with: this server's own, or the one that `told` is or opens.
+    /// Returns the key-encryption key of a snapshot. This is the server's own key, or is obtained
+    /// from `secret`, which holds either a passphrase or the key itself.
     pub fn unlock(
         &self,
         sealed: &SealedKeyring,
@@ -46,23 +49,24 @@ impl Keyring {
         let is_that = |key: &KeyEncryptionKey| key.id == sealed.key_id;
         let own = Some(self.master()).filter(is_that);
         let locked = |reason| KeyringError::Locked { key: sealed.key_id.clone(), reason };
-        let Some(told) = told else { return own.ok_or_else(|| locked("this server has another")) };
+        let Some(told) = told else { return own.ok_or_else(|| locked("this server has a different key")) };
         if let Some(key) = read(told).filter(is_that) {
             return Ok(key);
         }
-        // A wrong passphrase is refused also where none is needed: whoever tries one wants to know.
+        // Reject a wrong passphrase even if none is needed, because the caller may be testing it.
         let Some(under) = &sealed.under_passphrase else {
             if let Some(own) = own {
                 return Ok(own);
             }
             return Err(locked(
-                "it was saved without a passphrase, and what was given is not that key",
+                "the snapshot was saved without a passphrase and the supplied file is not \
+                 that key",
             ));
         };
-        opened(under, told).filter(is_that).ok_or_else(|| locked("the passphrase is another"))
+        opened(under, told).filter(is_that).ok_or_else(|| locked("the passphrase is wrong"))
     }
 
-    /// The same root key, sealed with this server's own key instead of `with`.
+    /// Re-encrypts a root key from the key-encryption key `with` to this server's own.
     pub fn take_over(
         &self,
         root_key: &RootKey,
@@ -72,7 +76,8 @@ impl Keyring {
         Ok(RootKey { sealed: self.seal_root_key(&root_key.id, &key), ..root_key.clone() })
     }
 
-    /// A row for a snapshot: whoever finds the file must not be able to use its secret.
+    /// Returns a copy of `row` with its secret encrypted, so that a leaked snapshot exposes no
+    /// credentials.
     pub fn hide<T: Credential>(&self, row: &T) -> T {
         let sealed =
             self.master().key.seal(random(), &row.name(), row.secret().as_bytes().to_vec());
@@ -80,20 +85,21 @@ impl Keyring {
     }
 }
 
-/// The same row with its secret. Those of older snapshots have it.
+/// Decrypts the secret of a snapshot row. Rows of older snapshots are in plaintext and are returned
+/// unchanged.
 pub fn reveal<T: Credential>(row: &T, with: &KeyEncryptionKey) -> Result<T, KeyringError> {
     let Some(sealed) = row.secret().strip_prefix(HIDDEN) else { return Ok(row.clone()) };
     let secret = with.key.open(&row.name(), sealed).and_then(|bytes| String::from_utf8(bytes).ok());
     secret.map(|secret| row.with_secret(secret)).ok_or_else(|| KeyringError::Spoilt(row.name()))
 }
 
-/// A row with a secret by which somebody proves who it is.
+/// A row that contains an authentication secret.
 pub trait Credential: Clone {
-    /// What the secret is sealed as: it opens in no other row.
+    /// Associated data that binds the encrypted secret to this row.
     fn name(&self) -> String;
-    /// The secret, sealed or not.
+    /// The secret, which may be encrypted.
     fn secret(&self) -> &str;
-    /// The same row with another.
+    /// Returns a copy of the row with a different secret.
     #[must_use]
     fn with_secret(&self, secret: String) -> Self;
 }
@@ -156,14 +162,14 @@ mod tests {
         let variable = saved.seal(&root_key, &name, &items).unwrap();
         let sealed = saved.sealed(Some("a long walk"));
         assert!(!serde_json::to_string(&sealed).unwrap().contains(&saved.share()));
-        assert!(saved.unlock(&sealed, None).is_ok(), "its own needs no word");
-        assert!(saved.unlock(&sealed, Some("a long talk")).is_err(), "and takes no wrong one");
+        assert!(saved.unlock(&sealed, None).is_ok(), "the server's own key needs no passphrase");
+        assert!(saved.unlock(&sealed, Some("a long talk")).is_err(), "a wrong passphrase is rejected");
         let token = AclToken { secret_id: "s3cret".to_owned().into(), ..AclToken::default() };
         let hidden = saved.hide(&token);
         assert!(!hidden.secret_id.reveal().contains("s3cret"));
         let key = here.unlock(&sealed, Some("a long walk")).unwrap();
         assert_eq!(reveal(&hidden, &key).unwrap(), token);
-        assert_eq!(reveal(&token, &key).unwrap(), token, "as older snapshots have it");
+        assert_eq!(reveal(&token, &key).unwrap(), token, "older snapshots hold plaintext secrets");
         assert!(reveal(&hidden, &here.master()).is_err());
         for told in ["a long walk", &saved.share()] {
             let key = here.unlock(&sealed, Some(told)).unwrap();
@@ -171,8 +177,8 @@ mod tests {
             assert_eq!(here.open(&taken, &name, &variable).unwrap(), items);
         }
         for (sealed, told, said) in [
-            (&sealed, None, "this server has another"),
-            (&sealed, Some("a long talk"), "the passphrase is another"),
+            (&sealed, None, "this server has a different key"),
+            (&sealed, Some("a long talk"), "the passphrase is wrong"),
             (&saved.sealed(None), Some("a long walk"), "without a passphrase"),
         ] {
             let error = here.unlock(sealed, told).unwrap_err().to_string();

@@ -1,29 +1,31 @@
-//! ◆ An RSA key that follows from a secret: the same secret always gives the same key.
+//! Deterministic derivation of an RSA key from a secret.
 //!
-//! So there is nothing to store, to seal or to agree on, and every server has the key. The price is that nothing here may
-//! ever change what comes out, for others trust what is signed with it: a test holds one key fast.
+//! The output must never change, because external systems verify tokens with it. A test pins one
+//! key.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use num_bigint::BigUint;
 use ring::hkdf::{KeyType, Prk};
 use ring::rsa::{KeyPair, KeyPairComponents, PublicKeyComponents};
 
-/// Bytes of a prime; two of them make a modulus of 2048 bits.
+/// Length of a prime in bytes, for a 2048-bit modulus.
 const PRIME_LEN: usize = 128;
 const EXPONENT: u32 = 65_537;
-/// Numbers with a divisor below this are not looked at closer.
+/// Bound for trial division.
 const DIVISORS: u32 = 2_000;
-/// FIPS 186-5 asks for four rounds of Miller and Rabin's test of a number that was chosen by chance.
+/// Miller-Rabin bases. FIPS 186-5 requires four rounds for random candidates.
 const BASES: [u32; 8] = [2, 3, 5, 7, 11, 13, 17, 19];
 
-/// The key of `secret`. Finding its primes takes a tenth of a second.
+/// Derives the key pair of `secret`. Takes about 100 ms.
 pub(super) fn key_pair(secret: &Prk) -> KeyPair {
     let mut primes = (0_u64..).map(|number| candidate(secret, number)).filter(is_prime);
-    let mut prime = || primes.next().expect("there are more primes than anybody can count");
+    let mut prime = || primes.next().expect("the candidate sequence is infinite");
     let (p, q) = (prime(), prime());
     let (p_1, q_1) = (&p - 1_u32, &q - 1_u32);
     let e = BigUint::from(EXPONENT);
     let inverse = |of: &BigUint, modulus: &BigUint| {
-        of.modinv(modulus).expect("a prime has a common divisor with its multiples only")
+        of.modinv(modulus).expect("the operands are coprime")
     };
     let d = inverse(&e, &(&p_1 * &q_1));
     let components = KeyPairComponents {
@@ -35,10 +37,10 @@ pub(super) fn key_pair(secret: &Prk) -> KeyPair {
         p: p.to_bytes_be(),
         q: q.to_bytes_be(),
     };
-    KeyPair::from_components(&components).expect("what is made of two primes is a key")
+    KeyPair::from_components(&components).expect("two distinct primes form a valid key")
 }
 
-/// An odd number, and so large that the product of two has all its bits.
+/// Returns an odd candidate with its top two bits set, so that the modulus has the full length.
 fn candidate(secret: &Prk, number: u64) -> BigUint {
     let mut bytes: [u8; PRIME_LEN] = expand(secret, &[b"rsa", &number.to_be_bytes()]);
     bytes[0] |= 0b1100_0000;
@@ -46,9 +48,9 @@ fn candidate(secret: &Prk, number: u64) -> BigUint {
     BigUint::from_bytes_be(&bytes)
 }
 
-/// Whether a number can be a prime of a key: it is one, and the public exponent has an inverse.
+/// Whether `number` is prime and the public exponent is invertible modulo `number - 1`.
 fn is_prime(number: &BigUint) -> bool {
-    // Odd divisors that are no primes cost less than a list of those that are.
+    // Trying all odd divisors is cheaper than building a list of primes.
     if (3..DIVISORS).step_by(2).any(|divisor| number % divisor == BigUint::ZERO) {
         return false;
     }
@@ -79,11 +81,11 @@ impl KeyType for Length {
     }
 }
 
-/// Bytes that follow from `secret` and what they are for.
+/// Expands `secret` with HKDF, using `purpose` as the info string.
 pub(super) fn expand<const N: usize>(secret: &Prk, purpose: &[&[u8]]) -> [u8; N] {
     let mut bytes = [0; N];
     let filled = secret.expand(purpose, Length(N)).and_then(|made| made.fill(&mut bytes));
-    filled.expect("nothing here is longer than the 8160 bytes that can be had");
+    filled.expect("the output is below the HKDF limit of 8160 bytes");
     bytes
 }
 

@@ -1,5 +1,5 @@
-//! ◇ Signs tokens, and says which public keys they are checked with. Two of these follow from each root key; nothing is kept
-//! but the RSA keys that were needed, because making one takes a while.
+//! Signs and verifies workload identity tokens, and publishes the public keys. Each root key has an
+//! Ed25519 and an RSA signing key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,10 +21,10 @@ use stead_model::{KeyId, RootKey};
 use super::keyring::{Keyring, KeyringError};
 use super::rsa::{self, expand};
 
-/// The RSA keys that were needed so far, by root key.
+/// Cache of RSA key pairs by root key.
 #[derive(Clone, Default)]
 pub(super) struct RsaKeys {
-    /// Locked while one is made, so that it is made once.
+    /// The lock is held during derivation, so that each key is derived only once.
     made: Arc<Mutex<BTreeMap<KeyId, Arc<RsaKeyPair>>>>,
 }
 
@@ -40,7 +40,7 @@ enum Signer {
 }
 
 impl Keyring {
-    /// Signs `claims`. The first token with [`Algorithm::Rsa`] and a root key takes a tenth of a second.
+    /// Signs `claims`. The first RSA signature with a root key takes about 100 ms.
     pub fn sign(
         &self,
         root_key: &RootKey,
@@ -58,13 +58,13 @@ impl Keyring {
                     message.as_bytes(),
                     &mut signature,
                 )
-                .expect("the key is whole and the signature as long as it has to be");
+                .expect("the key is valid and the buffer has the modulus length");
                 jwt::signed(&message, &signature)
             }
         })
     }
 
-    /// Whether `token` was signed with `root_key`.
+    /// Verifies that `token` was signed with `root_key`.
     pub fn has_signed(&self, root_key: &RootKey, token: &Token) -> Result<bool, KeyringError> {
         let (message, signature) = (token.message.as_bytes(), token.signature.as_slice());
         let checked = match self.signer(root_key, token.algorithm)? {
@@ -78,7 +78,7 @@ impl Keyring {
         Ok(checked.is_ok())
     }
 
-    /// The public keys that follow from `root_key`, as JSON Web Keys (RFC 7517, RFC 8037).
+    /// Returns the public keys of `root_key` as JSON Web Keys (RFC 7517, RFC 8037).
     pub fn public_keys(&self, root_key: &RootKey) -> Result<[Value; 2], KeyringError> {
         let text = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         let jwk = |algorithm: Algorithm| -> Result<Value, KeyringError> {
@@ -107,7 +107,7 @@ impl Keyring {
             Algorithm::Ed25519 => {
                 let seed: [u8; 32] = expand(&secret, &[b"ed25519"]);
                 let pair = Ed25519KeyPair::from_seed_unchecked(&seed);
-                Signer::Ed25519(pair.expect("any 32 bytes are a seed"))
+                Signer::Ed25519(pair.expect("any 32 bytes are a valid seed"))
             }
             Algorithm::Rsa => {
                 let mut made = self.rsa.made.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,12 +1,13 @@
-//! ◆ Which variables there may be. The words are those that clients of Nomad know.
+//! Validation of variable paths, sizes and locks. The messages follow Nomad's.
+//! Pure: no I/O, clock or randomness.
 
 use stead_model::{Items, Nanos, VariableKey};
 
-/// Bytes of all names and values together.
+/// Maximum total size of all names and values, in bytes.
 const MAX_SIZE: usize = 64 * 1024;
 const MAX_PATH: usize = 128;
 
-/// What is wrong with a variable's path.
+/// Validates a variable's path.
 pub fn check_path(key: &VariableKey) -> Result<(), String> {
     let path = key.path.as_ref();
     let good = |c: char| c.is_ascii_alphanumeric() || "-_~/".contains(c);
@@ -18,7 +19,7 @@ pub fn check_path(key: &VariableKey) -> Result<(), String> {
         ["nomad", "jobs", ..] | ["nomad", "job-templates", _] => Ok(()),
         ["nomad", sentinel, ..] if sentinel.starts_with("sentinel") => Ok(()),
         ["nomad", "job-templates", ..] => Err(format!(
-            "\"{path}\" is reserved: templates of jobs are at \"nomad/job-templates/<name>\""
+            "\"{path}\" is reserved: job templates belong at \"nomad/job-templates/<name>\""
         )),
         ["nomad", ..] => Err(
             "only paths at \"nomad/jobs\" or \"nomad/job-templates\" and below are valid paths under the top-level \
@@ -29,7 +30,7 @@ pub fn check_path(key: &VariableKey) -> Result<(), String> {
     }
 }
 
-/// What is wrong with what a variable holds.
+/// Validates the total size of a variable's items.
 pub fn check_items(items: &Items) -> Result<(), String> {
     let size: usize = items.0.iter().map(|(name, value)| name.len() + value.len()).sum();
     if size > MAX_SIZE {
@@ -40,7 +41,7 @@ pub fn check_items(items: &Items) -> Result<(), String> {
     Ok(())
 }
 
-/// What is wrong with the times of a lock, all of it.
+/// Validates the TTL and delay of a lock, and returns every violation.
 pub fn check_lock(ttl: Nanos, lock_delay: Nanos) -> Vec<String> {
     let mut wrong = Vec::new();
     if !(Nanos::from_secs(10)..=Nanos::from_secs(24 * 3600)).contains(&ttl) {

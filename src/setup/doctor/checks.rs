@@ -1,103 +1,108 @@
-//! ◆ From facts about a machine to findings, each with its cure.
+//! Turns facts about a host into findings, each with a suggested fix.
+//! Pure: no I/O, clock or randomness.
 
 use serde::Serialize;
 
-/// How bad a finding is.
+/// Severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// As it should be.
+    /// The check passed.
     Good,
-    /// Something works less well.
+    /// stead works, but with reduced function or performance.
     Warning,
-    /// Something does not work.
+    /// Some part of stead cannot work.
     Bad,
 }
 
-/// What was found about one thing.
+/// Result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Finding {
-    /// What was looked at.
+    /// Name of the check.
     pub check: &'static str,
-    /// How it is.
+    /// Severity of the result.
     pub state: State,
-    /// In words.
+    /// Human-readable description of the result.
     pub found: String,
-    /// What to do about it.
+    /// Suggested fix. `None` if the check passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cure: Option<String>,
 }
 
-/// Who has a port that the agent wants.
+/// Status of a port that the agent needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PortUse {
-    /// Nobody.
+    /// Not in use.
     Free,
-    /// An agent of ours.
+    /// In use by a stead agent.
     Own,
-    /// Somebody else.
+    /// In use by the described process.
     Taken(String),
 }
 
-/// What is known of a machine. `None`: it could not be found out.
+/// Facts about a host. `None` means that a fact could not be determined.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
-    /// Whether the one who looked may see everything.
+    /// Whether the probe ran as root. Some facts need root.
     pub is_root: bool,
-    /// `uname -r`.
+    /// Kernel release, as printed by `uname -r`.
     pub kernel: String,
-    /// Whether container images can be mounted.
+    /// Whether overlayfs, which container images need, is available.
     pub overlayfs: bool,
-    /// What bridge mode needs and the kernel refuses, with its reason.
+    /// Kernel features that bridge networking needs but that failed, each with its error.
     pub refused: Vec<(String, String)>,
-    /// Controllers of cgroups.
+    /// Available cgroup controllers.
     pub controllers: Vec<String>,
-    /// The agent's ports and who has them.
+    /// The agent's ports and their status.
     pub ports: Vec<(u16, PortUse)>,
-    /// How many files a running agent has open and may have, when hardly any are left.
+    /// Open file count and limit of the running agent, if it is close to the limit.
     pub short_of_files: Option<(u64, u64)>,
-    /// Whether the clock is kept right.
+    /// Whether the clock is synchronized by NTP.
     pub synchronized: Option<bool>,
-    /// How long the data directory's disk takes to make a small write safe, in milliseconds, at the median; or why it takes none.
+    /// Median latency in milliseconds of a small synced write to the data directory, or the write
+    /// error.
     pub sync_ms: Option<Result<f64, String>>,
-    /// Bytes that are free there, and all.
+    /// Free and total bytes of the data directory's filesystem.
     pub space: Option<(u64, u64)>,
-    /// The host's name servers, and whether they answer.
+    /// The host's DNS servers, and whether each responded.
     pub resolvers: Vec<(String, bool)>,
-    /// Other firewalls that are at work.
+    /// Other active firewalls.
     pub firewalls: Vec<String>,
-    /// What to do about them.
+    /// Suggested fix for those firewalls.
     pub firewall_advice: String,
-    /// The configuration's warnings, or why the agent would not start with it.
+    /// The configuration's warnings, or the error that would stop the agent from starting.
     pub config: Option<Result<Vec<String>, String>>,
 }
 
-/// Linux with nftables tables that end with their owner, which names in tasks need.
+/// First Linux version with socket-owned nftables tables, which service DNS in tasks requires.
 const KERNEL: (u32, u32) = (5, 12);
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
-/// Every change of a job or variable waits for the disk once.
+/// Sync latency above which the disk is reported as slow. Every job or variable write waits for one
+/// sync.
 const SLOW_SYNC_MS: f64 = 20.0;
 const LITTLE_SPACE: u64 = 2 << 30;
 
-/// What the facts mean, in the order in which they are best mended.
+/// Evaluates the facts. Findings are in the order in which they should be fixed.
 pub fn judge(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !facts.is_root {
-        findings.push(bad("user", "not root".to_owned(), "run this as root, as the agent is"));
+        findings.push(bad("user", "not running as root, so some checks were skipped".to_owned(), "run `sudo stead doctor`"));
     }
     findings.push(kernel(&facts.kernel));
     findings.push(if facts.overlayfs {
         good("overlayfs", "there".to_owned())
     } else {
-        bad("overlayfs", "the kernel has none: no container starts".to_owned(), "modprobe overlay")
+        bad("overlayfs", "not supported by the kernel, so containers cannot start".to_owned(), "run `modprobe overlay`")
     });
     findings.push(network(facts));
     findings.push(cgroups(&facts.controllers));
     findings.extend(facts.ports.iter().map(port));
     findings.extend(facts.short_of_files.map(|(count, most)| {
-        let found = format!("the agent has {count} of {most} open: tasks and connections fail");
-        let cure = "raise `LimitNOFILE` with `systemctl edit stead`, and restart it; tasks go on";
+        let found = format!("the agent has {count} of {most} file descriptors open, so new tasks and connections \
+         may fail");
+        let cure = "raise `LimitNOFILE` with `systemctl edit stead` and restart the agent; tasks keep \
+         running";
         bad("files", found, cure)
     }));
     findings.push(clock(facts.synchronized));
@@ -106,7 +111,7 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
     findings.push(names(&facts.resolvers));
     if !facts.firewalls.is_empty() {
         let found =
-            format!("{} is at work and may drop what tasks send", facts.firewalls.join(", "));
+            format!("{} is active and may drop traffic from tasks", facts.firewalls.join(", "));
         findings.push(warning("firewall", found, &facts.firewall_advice));
     }
     findings.extend(facts.config.as_ref().map(config));
@@ -129,8 +134,8 @@ fn kernel(release: &str) -> Finding {
     let mut numbers = release.split(['.', '-']).map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(major)), Some(Ok(minor))) if (major, minor) < KERNEL => {
-            let found = format!("Linux {release}: tasks find no services by name before 5.12");
-            warning("kernel", found, "upgrade to a kernel of Debian 12 or Ubuntu 22.04, or newer")
+            let found = format!("Linux {release} is older than 5.12, so tasks cannot resolve services by DNS name");
+            warning("kernel", found, "upgrade to Linux 5.12 or later, as in Debian 12 or Ubuntu 22.04")
         }
         _ => good("kernel", format!("Linux {release}")),
     }
@@ -138,68 +143,69 @@ fn kernel(release: &str) -> Finding {
 
 fn network(facts: &Facts) -> Finding {
     if facts.refused.is_empty() {
-        return good("network", "bridges and nftables work".to_owned());
+        return good("network", "bridges and nftables are available".to_owned());
     }
     let refused: Vec<String> =
         facts.refused.iter().map(|(name, reason)| format!("{name} ({reason})")).collect();
-    let found = format!("the kernel refuses {}: jobs in bridge mode fail", refused.join(" and "));
-    bad("network", found, "modprobe nf_tables bridge veth; inside a container or VPS, ask its host")
+    let found = format!("cannot use {}, so jobs in bridge mode will fail", refused.join(" and "));
+    bad("network", found, "run `modprobe -a nf_tables bridge veth`; in a container or VPS, the host must provide \
+     these modules")
 }
 
 fn cgroups(controllers: &[String]) -> Finding {
     let has = |name: &&&str| controllers.iter().any(|controller| controller == **name);
     let missing: Vec<&str> = CONTROLLERS.iter().filter(|name| !has(name)).copied().collect();
     if missing.is_empty() {
-        return good("cgroups", format!("limits work: {}", CONTROLLERS.join(", ")));
+        return good("cgroups", format!("controllers available: {}", CONTROLLERS.join(", ")));
     }
-    let found = format!("no {}: such limits of tasks do not hold", missing.join(", "));
-    let cure = "add `cgroup_enable=memory` to the kernel's command line (a Raspberry Pi leaves it out), and reboot";
+    let found = format!("missing controllers: {}; the corresponding task limits are not enforced", missing.join(", "));
+    let cure = "add `cgroup_enable=memory` to the kernel command line and reboot (Raspberry Pi OS omits it)";
     warning("cgroups", found, cure)
 }
 
 fn port((number, used): &(u16, PortUse)) -> Finding {
     match used {
         PortUse::Free => good("port", format!("{number} is free")),
-        PortUse::Own => good("port", format!("{number} is the agent's")),
+        PortUse::Own => good("port", format!("{number} is in use by the stead agent")),
         PortUse::Taken(who) => {
-            let found = format!("{number} is taken by {who}: the agent cannot start");
-            bad("port", found, "stop it, or give the agent another with `ports` in /etc/stead")
+            let found = format!("{number} is in use by {who}, so the agent cannot start");
+            bad("port", found, "stop that process, or choose another port in the `ports` block in /etc/stead")
         }
     }
 }
 
 fn clock(synchronized: Option<bool>) -> Finding {
     match synchronized {
-        Some(true) => good("clock", "kept right by the network".to_owned()),
+        Some(true) => good("clock", "synchronized by NTP".to_owned()),
         Some(false) => {
-            let found = "nobody keeps it right: certificates and tokens may seem expired";
-            warning("clock", found.to_owned(), "apt install systemd-timesyncd")
+            let found = "not synchronized, so certificates and tokens may be rejected as expired";
+            warning("clock", found.to_owned(), "enable NTP, for example with `apt install systemd-timesyncd`")
         }
         None => {
-            let cure = "apt install systemd-timesyncd";
-            warning("clock", "it is not known whether anybody keeps it right".to_owned(), cure)
+            let cure = "enable NTP, for example with `apt install systemd-timesyncd`";
+            warning("clock", "synchronization status unknown: `timedatectl` did not report it".to_owned(), cure)
         }
     }
 }
 
 fn names(resolvers: &[(String, bool)]) -> Finding {
-    let cure = "write `nameserver <address>` of one that answers into /etc/resolv.conf";
+    let cure = "add a working DNS server to /etc/resolv.conf as `nameserver <address>`";
     let all = resolvers.iter().map(|(server, _)| server.as_str()).collect::<Vec<_>>().join(", ");
     if resolvers.is_empty() {
-        let found = "/etc/resolv.conf names no name server: no image can be pulled";
+        let found = "/etc/resolv.conf lists no DNS server, so images cannot be pulled";
         return bad("names", found.to_owned(), cure);
     }
     match resolvers.iter().filter(|(_, answers)| !answers).count() {
-        0 => good("names", format!("asked at {all}")),
+        0 => good("names", format!("DNS servers responding: {all}")),
         silent if silent == resolvers.len() => {
-            bad("names", format!("nobody answers at {all}: no image can be pulled"), cure)
+            bad("names", format!("no DNS server responds ({all}), so images cannot be pulled"), cure)
         }
-        _ => warning("names", format!("not all answer of {all}: each question takes long"), cure),
+        _ => warning("names", format!("some DNS servers do not respond (configured: {all}), so lookups may be slow"), cure),
     }
 }
 
-/// Tables of others that drop whatever they do not know of what crosses this machine, in a listing of chains by nft(8). With Docker's
-/// there is a way.
+/// Returns the third-party tables in `nft list chains` output whose forward chain has a drop
+/// policy. Docker's table is excluded, because stead can add rules to its `DOCKER-USER` chain.
 pub fn dropping(listing: &str) -> Vec<String> {
     let tables = listing.split("\ntable ").map(|table| table.trim_start_matches("table "));
     let drops = |table: &&str| {
@@ -208,44 +214,46 @@ pub fn dropping(listing: &str) -> Vec<String> {
         !is_ours && !table.contains("chain DOCKER-USER") && table.lines().any(has_policy)
     };
     let name = |table: &str| table.split(" {").next().unwrap_or_default().to_owned();
-    tables.filter(drops).map(|table| format!("table `{}` of nftables", name(table))).collect()
+    tables.filter(drops).map(|table| format!("nftables table `{}`", name(table))).collect()
 }
 
 fn disk(write: &Result<f64, String>) -> Finding {
     let ms = match write {
         Ok(ms) => *ms,
         Err(why) => {
-            let cure = "make room there, or mend the disk; `data_dir` in /etc/stead names another";
-            return bad("disk", format!("the agent's data cannot be written: {why}"), cure);
+            let cure = "free up space or repair the filesystem, or set `data_dir` in /etc/stead to \
+             another disk";
+            return bad("disk", format!("the data directory is not writable: {why}"), cure);
         }
     };
-    let found = format!("a write is safe after {ms:.1} ms");
+    let found = format!("median sync latency is {ms:.1} ms");
     if ms <= SLOW_SYNC_MS {
         return good("disk", found);
     }
-    let found = format!("{found}: each change of a job or variable waits that long");
-    warning("disk", found, "put data_dir on an SSD; slow alone is never wrong")
+    let found = format!("{found}, which delays every job and variable write");
+    warning("disk", found, "move `data_dir` to an SSD; a slow disk affects speed, not correctness")
 }
 
 fn space((free, all): (u64, u64)) -> Finding {
-    #[expect(clippy::cast_precision_loss, reason = "one digit is shown")]
+    #[expect(clippy::cast_precision_loss, reason = "only one decimal is displayed")]
     let gib = |bytes: u64| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30));
     let found = format!("{} of {} free", gib(free), gib(all));
     if free >= LITTLE_SPACE {
         return good("space", found);
     }
-    warning("space", found, "`stead system gc; stead image gc` frees what no job needs")
+    warning("space", found, "free up space with `stead system gc` and `stead image gc`")
 }
 
 fn config(settled: &Result<Vec<String>, String>) -> Finding {
     match settled {
-        Ok(warnings) if warnings.is_empty() => good("config", "in order".to_owned()),
+        Ok(warnings) if warnings.is_empty() => good("config", "valid".to_owned()),
         Ok(warnings) => warning(
             "config",
             warnings.join("; "),
-            "the agent starts all the same: make what is missing, and take out what has no effect",
+            "the agent can still start; create any missing paths and remove settings that \
+             have no effect",
         ),
-        Err(error) => bad("config", error.clone(), "mend it; the agent does not start with it"),
+        Err(error) => bad("config", error.clone(), "fix the configuration; the agent cannot start with it"),
     }
 }
 
@@ -339,6 +347,6 @@ mod tests {
             + &table("inet mine", &chain("f", "accept"));
         assert_eq!(dropping(&listing), [""; 0]);
         let listing = listing + &table("ip6 filter", &chain("FORWARD", "drop"));
-        assert_eq!(dropping(&listing), ["table `ip6 filter` of nftables"]);
+        assert_eq!(dropping(&listing), ["nftables table `ip6 filter`"]);
     }
 }

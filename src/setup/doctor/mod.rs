@@ -1,6 +1,7 @@
-//! ◇ What on this machine stands in stead's way, and the cure of each thing.
+//! Host diagnostics for the `doctor` command.
 //!
-//! [`look`] gathers [`Facts`](judge::Facts), [`judge`] ◆ says what they mean.
+//! `probe` collects facts about the host, and `checks` turns them into findings with suggested
+//! fixes.
 
 pub mod checks;
 mod probe;
@@ -9,7 +10,8 @@ use std::path::Path;
 
 pub use checks::{Finding, State};
 
-/// Looks at everything, for an agent with the configuration at `config`. Takes about a second, mostly for the disk.
+/// Runs all checks for an agent with the configuration at `config`. Takes about a second, mostly to
+/// measure disk latency.
 pub fn examine(config: Option<&Path>) -> Vec<Finding> {
     checks::judge(&probe::look(config))
 }

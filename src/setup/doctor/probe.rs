@@ -1,5 +1,7 @@
-//! ◇ Finds out how the machine is. What cannot be found out is left open; nothing is changed but a file that is written and
-//! removed to see how fast the disk is.
+//! Collects facts about the host for `doctor`.
+//!
+//! Facts that cannot be determined are left unset. The only side effect is a temporary file that
+//! measures disk latency.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -16,16 +18,16 @@ use super::checks::{Facts, PortUse, dropping};
 use crate::agent;
 use crate::setup::plan::{CONFIG_DIR, DATA};
 
-/// The agent's own, where its configuration says no others: HTTP and RPC.
+/// Default HTTP and RPC ports.
 const PORTS: [u16; 2] = [4646, 4647];
 const WRITES: usize = 25;
-/// How long a name server may take.
+/// Timeout of one DNS query.
 const PATIENCE: Duration = Duration::from_secs(1);
 const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// How the agent's process is called.
+/// Process name of the agent.
 const OWN: &str = "stead";
 
-/// Of the agent that `stead setup` installs, where no configuration is named.
+/// Collects the facts. Without `config_path`, uses the configuration that `stead setup` installs.
 pub(super) fn look(named: Option<&Path>) -> Facts {
     let is_root = nix::unistd::geteuid().is_root();
     let refused = if is_root { stead_network::missing_features() } else { Vec::new() };
@@ -48,7 +50,8 @@ pub(super) fn look(named: Option<&Path>) -> Facts {
         short_of_files: short_of_files(ports),
         ports: ports.iter().map(|port| (*port, port_use(*port))).collect(),
         synchronized: synchronized(),
-        // Others than root may not write there, which says nothing of the disk.
+        // Other users cannot write to the data directory, which would be misreported as a disk
+        // fault.
         sync_ms: is_root.then(|| sync_ms(&disk)),
         space: space(&disk),
         resolvers: resolvers().into_iter().map(|one| (one.clone(), answers(&one))).collect(),
@@ -64,7 +67,7 @@ fn has_overlayfs() -> bool {
     known.lines().any(|line| line.ends_with("\toverlay")) || can_load()
 }
 
-/// Of cgroup v2, and else those of v1 that are enabled.
+/// Returns the cgroup v2 controllers, or else the enabled v1 controllers.
 fn controllers() -> Vec<String> {
     let v2 = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers");
     if let Some(names) = v2.ok().filter(|names| !names.trim().is_empty()) {
@@ -106,12 +109,12 @@ fn synchronized() -> Option<bool> {
     }
 }
 
-/// The data directory, or what it will be made in.
+/// Returns the data directory, or its nearest existing ancestor.
 fn data_disk(data: &Path) -> PathBuf {
     data.ancestors().find(|dir| dir.is_dir()).unwrap_or_else(|| Path::new("/")).to_owned()
 }
 
-/// The median, or why nothing can be written there.
+/// Returns the median latency in milliseconds of a 4 KiB synced write in `dir`.
 fn sync_ms(dir: &Path) -> Result<f64, String> {
     let path = dir.join(format!(".stead-doctor-{}", std::process::id()));
     let failed = |error: std::io::Error| format!("{}: {error}", dir.display());
@@ -128,7 +131,7 @@ fn sync_ms(dir: &Path) -> Result<f64, String> {
     Ok(took.get(took.len() / 2).copied().unwrap_or_default())
 }
 
-/// Those that are known by name, and else tables that drop what tasks send.
+/// Returns the active firewall services, or else the nftables tables that drop forwarded traffic.
 fn firewalls() -> Vec<String> {
     let named = ["ufw", "firewalld"].into_iter().filter(|name| is_active(name));
     let named: Vec<String> = named.map(str::to_owned).collect();
@@ -139,7 +142,7 @@ fn firewalls() -> Vec<String> {
     listing.map(|listing| dropping(&String::from_utf8_lossy(&listing.stdout))).unwrap_or_default()
 }
 
-/// Whether somebody answers there when asked for the name servers of the root (RFC 1035, section 4.1).
+/// Whether `server` responds to an NS query for the root zone (RFC 1035, section 4.1).
 fn answers(server: &str) -> bool {
     const QUESTION: [u8; 17] = [0x73, 0x74, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
     let Ok(ip) = server.parse::<IpAddr>() else { return true };
@@ -149,7 +152,7 @@ fn answers(server: &str) -> bool {
         let socket = UdpSocket::bind((any, 0))?;
         socket.set_read_timeout(Some(PATIENCE))?;
         socket.connect((ip, 53))?;
-        // One of the two may get lost.
+        // Retry once, because UDP packets can be lost.
         (0..2)
             .find_map(|_| socket.send(&QUESTION).and_then(|_| socket.recv(&mut [0; 512])).ok())
             .ok_or_else(|| std::io::Error::other("silence"))
@@ -188,7 +191,7 @@ fn config(path: &Path) -> Result<agent::Checked, String> {
     agent::check(&options).map_err(|error| format!("{error:#}"))
 }
 
-/// What there is to say of a configuration; an error when no agent would start with it here.
+/// Returns the configuration's warnings, or an error if the agent could not start on this host.
 fn warnings(checked: agent::Checked) -> Result<Vec<String>, String> {
     if checked.obstacles.is_empty() {
         Ok(checked.warnings)

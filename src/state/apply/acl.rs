@@ -1,4 +1,4 @@
-//! Policies, roles and tokens.
+//! Applies changes to ACL policies, roles and tokens.
 
 use stead_model::Index;
 use stead_model::acl::{AclPolicy, AclRole, AclToken, RoleLink};
@@ -7,7 +7,7 @@ use super::transaction::Transaction;
 use crate::command::{AclChange, Refusal, Reply};
 use crate::tables::State;
 
-/// Changes who may do what. Nomad: the texts are its own.
+/// Applies an ACL change. The error texts are Nomad's where it has one.
 pub(super) fn carry_out(tx: &mut Transaction<'_>, change: &AclChange) -> Result<Reply, Refusal> {
     let created = |existing: Option<Index>, tx: &Transaction<'_>| existing.unwrap_or(tx.index);
     match change {
@@ -46,7 +46,7 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, change: &AclChange) -> Result<
     Ok(Reply::Done)
 }
 
-/// Nomad's type of the events of a change.
+/// Returns Nomad's event type for an ACL change.
 pub(super) fn event_kind(change: &AclChange) -> &'static str {
     match change {
         AclChange::PutPolicy(_) => "ACLPolicyUpserted",
@@ -82,7 +82,7 @@ fn check_role(state: &State, role: &AclRole) -> Result<(), Refusal> {
     }
 }
 
-/// The roles that a token names, each by id or by name.
+/// Resolves a token's role links, each given by ID or by name.
 fn roles(state: &State, named: &[RoleLink]) -> Result<Vec<RoleLink>, Refusal> {
     let find = |link: &RoleLink| {
         let role = if link.id.is_empty() {
@@ -102,7 +102,7 @@ fn add(tx: &mut Transaction<'_>, token: &AclToken) -> Result<(), Refusal> {
     let taken = tx.state.acl_token(&token.accessor_id).is_some()
         || tx.state.acl_token_of(token.secret_id.reveal()).is_some();
     if taken {
-        let text = "a token with that accessor or that secret is there already";
+        let text = "a token with that accessor ID or secret ID already exists";
         return Err(Refusal::Invalid(text.to_owned()));
     }
     let roles = roles(tx.state, &token.roles)?;

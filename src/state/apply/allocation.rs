@@ -1,4 +1,4 @@
-//! Allocations: what their nodes say of them, and what is to be done with them.
+//! Applies allocation updates from clients, and desired transitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,15 +10,16 @@ use super::transaction::Transaction;
 use super::{deployment, status, summary};
 use crate::command::{Refusal, Reply};
 
-/// Takes over what nodes say, but only what a node may say: statuses, task states, addresses and health.
+/// Merges clients' updates. Only client-owned fields are used: statuses, task states, addresses,
+/// services and health.
 pub(super) fn update_from_client(tx: &mut Transaction<'_>, allocs: &[Allocation]) {
     let mut jobs = BTreeSet::new();
     let mut nodes = BTreeSet::new();
     for told in allocs {
-        // It may have been collected meanwhile.
+        // The allocation may have been garbage-collected since.
         let Some(existing) = tx.state.alloc(&told.id).cloned() else { continue };
         let mut updated = merge(tx, &existing, told);
-        // An agent that starts tells everything again.
+        // A restarted agent resends everything. Skip updates that change nothing.
         let time = std::mem::replace(&mut updated.modify_time, existing.modify_time);
         if updated == *existing {
             nodes.insert(existing.node_id.clone());
@@ -39,8 +40,8 @@ pub(super) fn update_from_client(tx: &mut Transaction<'_>, allocs: &[Allocation]
     }
 }
 
-/// Notes that a node has told of its allocations since it was last missed. Once is enough: a node's row is
-/// long, and its allocations change often.
+/// Records that a node has reported its allocations since its last missed heartbeat. Writes the
+/// node only once, because its row is large and allocation updates are frequent.
 fn note_heard(tx: &mut Transaction<'_>, id: &NodeId) {
     let Some(node) = tx.state.node(id).cloned() else { return };
     if node.last_alloc_update_index <= node.last_missed_heartbeat_index {
@@ -79,7 +80,8 @@ fn merge(tx: &Transaction<'_>, existing: &Allocation, told: &Allocation) -> Allo
     updated
 }
 
-/// The services that a node tells, each with its history. One that a person took out stays out for as long as it is told.
+/// Merges the reported services with their stored indexes. A registration deleted by an operator
+/// stays deleted while the client keeps reporting it.
 fn services(tx: &Transaction<'_>, existing: &Allocation, told: &Allocation) -> Vec<Registration> {
     let with_history = |told: &Registration| {
         let known = existing.services.iter().find(|known| known.id == told.id);
@@ -102,7 +104,7 @@ fn services(tx: &Transaction<'_>, existing: &Allocation, told: &Allocation) -> V
     told.services.iter().map(with_history).collect()
 }
 
-/// Takes a service out of the catalogue until its allocation offers it anew.
+/// Removes a service from the catalog until its allocation registers it again.
 pub(super) fn withdraw(
     tx: &mut Transaction<'_>,
     id: &AllocId,
@@ -117,7 +119,7 @@ pub(super) fn withdraw(
     Ok(Reply::Done)
 }
 
-/// Adds to what is to be done with allocations. What is not mentioned stays.
+/// Merges desired transitions into allocations. Unset fields keep their values.
 pub(super) fn set_transitions(
     tx: &mut Transaction<'_>,
     transitions: &BTreeMap<AllocId, DesiredTransition>,
@@ -129,7 +131,7 @@ pub(super) fn set_transitions(
     }
 }
 
-/// Makes all that runs of a job stop without waiting.
+/// Sets `no_shutdown_delay` on all non-terminal allocations of a job.
 pub(super) fn skip_shutdown_delay(tx: &mut Transaction<'_>, key: &JobKey) {
     let live: Vec<Arc<Allocation>> = tx.state.allocs_by_job_non_terminal(key).cloned().collect();
     let at_once =

@@ -1,4 +1,4 @@
-//! Deployments: their status, their counts, their canaries.
+//! Applies deployment changes: status, allocation counts and canary promotion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::transaction::Transaction;
 use super::{evaluation, job, status, version};
 use crate::command::{Intent, Refusal, Reply};
 
-/// Nomad's sentence for a deployment that simply goes on.
+/// Nomad's status description of a running deployment.
 const RUNNING: &str = "Deployment is running";
 
 pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal> {
@@ -69,11 +69,11 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Rep
         | Intent::LockVariable { .. }
         | Intent::SealAgain(_)
         | Intent::Acl(_)
-        | Intent::Restore(_) => Err(Refusal::Invalid("not about a deployment".to_owned())),
+        | Intent::Restore(_) => Err(Refusal::Invalid("not a deployment operation".to_owned())),
     }
 }
 
-/// Adds or changes a deployment as a whole. One that ended well makes its version of the job a stable one.
+/// Creates or replaces a deployment. A successful deployment marks its job version stable.
 pub(super) fn put(tx: &mut Transaction<'_>, mut deployment: Deployment) {
     let existing = tx.state.deployment(&deployment.id).cloned();
     deployment.create_index = existing.as_ref().map_or(tx.index, |e| e.create_index);
@@ -83,7 +83,7 @@ pub(super) fn put(tx: &mut Transaction<'_>, mut deployment: Deployment) {
     if deployment.job_create_index == 0
         && let Some(job) = tx.state.job(&deployment.job_key())
     {
-        // It was planned before its job was registered.
+        // The deployment was planned before its job was registered.
         deployment.job_create_index = job.create_index;
         deployment.job_modify_index = job.modify_index;
         deployment.job_spec_modify_index = job.job_modify_index;
@@ -96,7 +96,8 @@ pub(super) fn put(tx: &mut Transaction<'_>, mut deployment: Deployment) {
     tx.put_deployment(deployment);
 }
 
-/// The same for one that a scheduler decided about. What became of it since the scheduler looked is not undone.
+/// Like [`put`], for a deployment from a plan. Preserves status changes, promotions and deadlines
+/// that are newer than the scheduler's snapshot.
 pub(super) fn put_planned(tx: &mut Transaction<'_>, mut deployment: Deployment) {
     if let Some(existing) = tx.state.deployment(&deployment.id) {
         deployment.status = existing.status;
@@ -110,7 +111,7 @@ pub(super) fn put_planned(tx: &mut Transaction<'_>, mut deployment: Deployment) 
     put(tx, deployment);
 }
 
-/// What a scheduler or watcher writes was read from an older snapshot: the counts are the state's own.
+/// Keeps the stored counts, because schedulers and the watcher write from an older snapshot.
 fn keep_counts(deployment: &mut Deployment, existing: &Deployment) {
     for (name, group) in &mut deployment.task_groups {
         let Some(known) = existing.task_groups.get(name) else { continue };
@@ -125,7 +126,7 @@ fn keep_counts(deployment: &mut Deployment, existing: &Deployment) {
     }
 }
 
-/// Gives a deployment a new status. One that has ended keeps the one it ended with.
+/// Sets a deployment's status. Fails if it is already terminal.
 pub(super) fn set_status(
     tx: &mut Transaction<'_>,
     update: &DeploymentStatusUpdate,
@@ -138,7 +139,7 @@ pub(super) fn set_status(
         ..Deployment::clone(&existing)
     };
     if (existing.status, update.status) == (DeploymentStatus::Paused, DeploymentStatus::Running) {
-        // Nobody expected progress while it was paused.
+        // Restart the progress deadline: no progress was expected while paused.
         let expects = |group: &&mut DeploymentState| !group.require_progress_by.is_never();
         for group in deployment.task_groups.values_mut().filter(expects) {
             group.require_progress_by = tx.time.plus(group.progress_deadline);
@@ -163,12 +164,12 @@ fn active(tx: &Transaction<'_>, id: &DeploymentId) -> Result<Arc<Deployment>, Re
 fn mark_stable(tx: &mut Transaction<'_>, deployment: &Deployment) {
     if deployment.status == DeploymentStatus::Successful {
         let key = deployment.job_key();
-        // A version that was purged meanwhile has nothing to be marked.
+        // The version may have been purged since.
         let _purged = version::set_stability(tx, &key, deployment.job_version, true).is_err();
     }
 }
 
-/// What follows a change of a deployment: the job goes back to an older version, and an evaluation.
+/// Applies the consequences of a deployment change: an optional job revert and an evaluation.
 fn follow(
     tx: &mut Transaction<'_>,
     deployment: &Deployment,
@@ -176,7 +177,7 @@ fn follow(
     eval: Option<&Evaluation>,
 ) -> Reply {
     let key = deployment.job_key();
-    // Nobody's newer word, nor that it should be gone, is undone.
+    // A revert must not undo a newer registration, a stop or a purge.
     let is_current = |job: &Arc<Job>| {
         (job.version, job.create_index) == (deployment.job_version, deployment.job_create_index)
     };
@@ -192,7 +193,7 @@ fn follow(
     Reply::Job { job_modify_index, version, eval_id }
 }
 
-/// Promotes the canaries of `groups`, or of all; refused unless enough of them are healthy.
+/// Promotes the canaries of `groups`, or of all groups. Fails unless enough of them are healthy.
 fn promote(
     tx: &mut Transaction<'_>,
     id: &DeploymentId,
@@ -257,7 +258,7 @@ fn is_healthy_canary(deployment: &Deployment, alloc: &Allocation) -> bool {
     is_canary && !alloc.is_terminal() && healthy(alloc) == Some(true)
 }
 
-/// Takes over somebody's word on the health of allocations.
+/// Sets the deployment health of allocations explicitly.
 fn set_health(
     tx: &mut Transaction<'_>,
     id: &DeploymentId,
@@ -302,7 +303,7 @@ fn healthy(alloc: &Allocation) -> Option<bool> {
     alloc.deployment_status.as_ref()?.healthy
 }
 
-/// Counts an allocation that was placed in a deployment, or whose health changed.
+/// Updates a deployment's counts for an allocation that was placed or whose health changed.
 pub(super) fn count_alloc(
     tx: &mut Transaction<'_>,
     alloc: &Allocation,
@@ -338,7 +339,8 @@ fn count(group: &mut DeploymentState, alloc: &Allocation, before: Option<&Alloca
         return;
     }
     if is_placed && group.require_progress_by.is_never() {
-        // By the time of the change and not of the placement: an allocation may be updated in place.
+        // Use the modify time, not the create time, because the allocation may be an in-place
+        // update.
         group.require_progress_by = alloc.modify_time.plus(group.progress_deadline);
     } else if was != Some(true) && is == Some(true) {
         let since = health.map(|health| health.timestamp).unwrap_or_default();
@@ -347,7 +349,7 @@ fn count(group: &mut DeploymentState, alloc: &Allocation, before: Option<&Alloca
     }
 }
 
-/// Whether a job's rollout still goes on; scaling waits for it.
+/// Whether the job has an active deployment, which blocks scaling.
 pub(super) fn is_active(tx: &Transaction<'_>, job: &Job) -> bool {
     let key = job.key();
     let created: Index = job.create_index;

@@ -1,4 +1,4 @@
-//! Evaluations.
+//! Applies evaluation updates.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use stead_model::{EvalId, EvalStatus, Evaluation, Index};
 use super::transaction::Transaction;
 use super::{status, summary};
 
-/// Adds or changes evaluations and what follows from them.
+/// Creates or updates evaluations, and refreshes the status of their jobs.
 pub(super) fn upsert(tx: &mut Transaction<'_>, evals: &[Evaluation]) {
     let mut jobs = BTreeSet::new();
     for eval in evals {
@@ -19,7 +19,7 @@ pub(super) fn upsert(tx: &mut Transaction<'_>, evals: &[Evaluation]) {
     }
 }
 
-/// Adds the evaluation that follows a change of a job. Does not derive the job's status again.
+/// Stores the evaluation triggered by a job change. Does not refresh the job's status.
 pub(super) fn follow(
     tx: &mut Transaction<'_>,
     eval: Option<&Evaluation>,
@@ -31,7 +31,7 @@ pub(super) fn follow(
     Some(id)
 }
 
-/// Notes that an evaluation was worked on at this index, so that its scheduler waits for it.
+/// Bumps an evaluation's modify index, so that its scheduler waits for a snapshot at this index.
 pub(super) fn touch(tx: &mut Transaction<'_>, id: &EvalId) {
     if let Some(eval) = tx.state.eval(id).cloned() {
         tx.put_eval(Evaluation::clone(&eval));
@@ -54,7 +54,7 @@ fn put(tx: &mut Transaction<'_>, mut eval: Evaluation) {
     tx.put_eval(eval);
 }
 
-/// When all of a job could be placed, none of its evaluations waits for room any more.
+/// Cancels a job's blocked evaluations after an evaluation has placed everything.
 fn cancel_blocked(tx: &mut Transaction<'_>, done: &Evaluation) {
     let key = done.job_key();
     let blocked: Vec<_> = tx

@@ -1,5 +1,5 @@
-//! Garbage: rows that the leader found to be of no more use. It looked at an older snapshot, so each is
-//! looked at again.
+//! Applies garbage collection. The leader selected the rows from an older snapshot, so they are
+//! checked again.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use stead_model::{AllocId, DeploymentId, EvalId, JobKey, JobStatus, NodeId};
 use super::transaction::Transaction;
 use super::{job, status, version};
 
-/// Forgets allocations that have ended.
+/// Deletes the given allocations if they are terminal.
 pub(super) fn allocs(tx: &mut Transaction<'_>, ids: &[AllocId]) {
     let mut jobs = BTreeSet::new();
     for id in ids {
@@ -18,13 +18,13 @@ pub(super) fn allocs(tx: &mut Transaction<'_>, ids: &[AllocId]) {
         }
     }
     for key in jobs {
-        // Versions that only they ran.
+        // Drop job versions that only these allocations referenced.
         version::prune(tx, &key);
         status::refresh_after_collection(tx, &key);
     }
 }
 
-/// Forgets evaluations, also such that were never worked on: an operator may ask for that.
+/// Deletes evaluations in any status, because an operator may delete pending ones.
 pub(super) fn evals(tx: &mut Transaction<'_>, ids: &[EvalId]) {
     let mut jobs = BTreeSet::new();
     for id in ids {
@@ -37,7 +37,8 @@ pub(super) fn evals(tx: &mut Transaction<'_>, ids: &[EvalId]) {
     }
 }
 
-/// Forgets deployments that have ended, jobs that are still dead, and nodes that still have nothing to run.
+/// Deletes deployments that are terminal, jobs that are still dead, and nodes that are still not
+/// ready and have no live allocations.
 pub(super) fn others(
     tx: &mut Transaction<'_>,
     finished: &[DeploymentId],

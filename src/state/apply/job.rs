@@ -1,4 +1,4 @@
-//! Jobs: registered, stopped, purged.
+//! Applies job registration, stop and purge.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::{evaluation, periodic, plan, scale, status, summary, version};
 use crate::command::{FirstPlan, Refusal, Reply};
 use crate::tables::parent_key;
 
-/// Refuses when the job's specification is not at the index that was assumed. The texts are Nomad's, which
-/// clients match.
+/// Enforces the expected `job_modify_index`. The error texts are Nomad's, and clients match on
+/// them.
 pub(super) fn check_index(
     tx: &Transaction<'_>,
     key: &JobKey,
@@ -31,7 +31,8 @@ pub(super) fn check_index(
     Err(Refusal::Conflict(format!("Enforcing job modify index {enforced}: {problem}")))
 }
 
-/// Refuses a second dispatch with the same token: of two at the same time one is made.
+/// Rejects a second dispatch with the same idempotency token, so only one of two concurrent
+/// requests succeeds.
 pub(super) fn check_token(tx: &Transaction<'_>, job: &Job) -> Result<(), Refusal> {
     let token = &job.dispatch_idempotency_token;
     let Some(parent) = parent_key(job).filter(|_| !token.is_empty()) else { return Ok(()) };
@@ -45,7 +46,8 @@ pub(super) fn check_token(tx: &Transaction<'_>, job: &Job) -> Result<(), Refusal
     }
 }
 
-/// Registers `job`; a new version only when its specification differs. What was planned for it counts when it is new.
+/// Registers `job`, creating a version only if its specification has changed. `first` is applied
+/// only if the job is new.
 pub(super) fn register(
     tx: &mut Transaction<'_>,
     job: &Job,
@@ -83,7 +85,8 @@ pub(super) fn register(
     reply_with(tx, &current, eval)
 }
 
-/// Stops a job: a version that says so. Stopping it again changes nothing but asks for an evaluation.
+/// Stops a job by adding a stopped version. For a job that is already stopped, only creates the
+/// evaluation.
 pub(super) fn stop(
     tx: &mut Transaction<'_>,
     key: &JobKey,
@@ -99,8 +102,8 @@ pub(super) fn stop(
     Ok(reply_with(tx, &current, eval))
 }
 
-/// Removes a job and all that is only its own. Its allocations stay until they are collected, and so do the
-/// versions they run.
+/// Purges a job. Its allocations, and the versions they reference, remain until they are
+/// garbage-collected.
 pub(super) fn purge(
     tx: &mut Transaction<'_>,
     key: &JobKey,
@@ -112,11 +115,11 @@ pub(super) fn purge(
     Ok(Reply::Job { job_modify_index: tx.index, version: job.version, eval_id })
 }
 
-/// Removes a job and all that is only its own.
+/// Deletes a job with its summary, submissions, scaling rows and launch record.
 pub(super) fn remove(tx: &mut Transaction<'_>, key: &JobKey) {
     let Some(job) = tx.remove_job(key) else { return };
     if let Some(parent) = parent_key(&job) {
-        // Nomad: a child that is gone is counted as dead for ever.
+        // As in Nomad, a deleted child counts as dead permanently.
         summary::move_child(tx, &parent, job.status, JobStatus::Dead);
     }
     tx.remove_summary(key);
@@ -134,7 +137,7 @@ pub(super) fn remove(tx: &mut Transaction<'_>, key: &JobKey) {
     version::prune(tx, key);
 }
 
-/// A new version over `existing`, with what the state machine alone decides.
+/// Adds a version after `existing`. The state machine sets the version number, indexes and status.
 pub(super) fn add_version(tx: &mut Transaction<'_>, existing: &Job, job: Job) -> Arc<Job> {
     let job = Job {
         create_index: existing.create_index,
@@ -163,7 +166,7 @@ fn add(tx: &mut Transaction<'_>, job: Job) -> Arc<Job> {
 
 fn write(tx: &mut Transaction<'_>, job: Job, before: Option<&Job>) -> Arc<Job> {
     let submit_time = if job.submit_time.is_never() { tx.time } else { job.submit_time };
-    // Stopping changes nothing of what was found to be stable.
+    // Stopping a job preserves its stable flag.
     let stable = job.stop && before.is_some_and(|old| old.stable);
     let job = tx.put_job(Job {
         job_modify_index: tx.index,
@@ -193,7 +196,7 @@ pub(super) fn existing(tx: &Transaction<'_>, key: &JobKey) -> Result<Arc<Job>, R
     tx.state.job(key).cloned().ok_or_else(|| Refusal::NotFound("job not found".to_owned()))
 }
 
-/// Whether two jobs ask for the same: all but what the state machine and the submission add.
+/// Whether two jobs are equal, ignoring the fields set by the state machine and at submission.
 pub(super) fn is_same_specification(old: &Job, new: &Job) -> bool {
     let new = Job {
         status: old.status,

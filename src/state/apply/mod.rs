@@ -1,8 +1,8 @@
-//! A command changes rows, gives a reply and yields events: `(State, Command, Index) → Applied`.
+//! Applies commands to the state: `(State, Command, Index) → Applied`.
 //!
-//! One file per noun. Everything that is decided here is decided from the state, the command and the index,
-//! so every replica decides the same. Nothing fails: what cannot be is a [`Refusal`], and a refused command
-//! has changed no row.
+//! There is one file per object type. Every decision depends only on the state, the command and the
+//! index, so all replicas agree. Applying cannot fail: an invalid command yields an `ApplyError`
+//! reply and changes no row.
 
 mod acl;
 mod allocation;
@@ -35,20 +35,20 @@ use super::command::{Command, Intent, Refusal, Reply};
 use super::event::{Change, StateEvent};
 use super::tables::State;
 
-/// What became of a command.
+/// Result of applying a command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Applied {
-    /// What the proposer is told.
+    /// The reply to the proposer.
     pub reply: Reply,
-    /// What subscribers are told.
+    /// Events for subscribers.
     pub events: Vec<StateEvent>,
-    /// The rows that changed, each once.
+    /// The changed rows, each listed once.
     pub changes: Vec<Change>,
-    /// Whether all other rows changed too: a snapshot took their place.
+    /// Whether a restore replaced all rows.
     pub is_replaced: bool,
 }
 
-/// Applies `command`, which stands at `index` in the log. Indexes only rise.
+/// Applies `command` at log position `index`. Indexes must increase.
 pub fn apply(state: &mut State, command: &Command, index: Index) -> Applied {
     state.index = index;
     let mut tx = Transaction::new(state, index, command.time);
@@ -60,7 +60,7 @@ pub fn apply(state: &mut State, command: &Command, index: Index) -> Applied {
     Applied { reply, events, changes, is_replaced }
 }
 
-#[expect(clippy::too_many_lines, reason = "a table: one arm for each intention")]
+#[expect(clippy::too_many_lines, reason = "one match arm per operation")]
 fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal> {
     match intent {
         Intent::Noop => Ok(Reply::Done),
@@ -144,7 +144,7 @@ fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Reply, Refusal
     }
 }
 
-/// Nomad's type of the events that a command causes.
+/// Returns Nomad's event type for the events of an operation.
 fn event_kind(intent: &Intent) -> &'static str {
     match intent {
         Intent::Noop

@@ -1,4 +1,4 @@
-//! Nodes: registered, heard of, drained, made eligible.
+//! Applies node changes: registration, status, drain and eligibility.
 
 use stead_model::node::{DrainMetadata, Eligibility, NodeEvent};
 use stead_model::{Evaluation, Node, NodeId, NodeStatus, Timestamp};
@@ -63,14 +63,15 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, intent: &Intent) -> Result<Rep
         | Intent::SealAgain(_)
         | Intent::Acl(_)
         | Intent::Restore(_) => {
-            return Err(Refusal::Invalid("not about a node".to_owned()));
+            return Err(Refusal::Invalid("not a node operation".to_owned()));
         }
     };
     evaluation::upsert(tx, evals);
     Ok(Reply::Done)
 }
 
-/// Registers a node or what changed of it. What people and servers decided about it stays.
+/// Registers or updates a node. Preserves the fields that servers and operators own, such as drain
+/// and eligibility.
 fn register(tx: &mut Transaction<'_>, told: &Node) {
     let existing = tx.state.node(&told.id).cloned();
     let news: Vec<NodeEvent> = match &existing {
@@ -89,7 +90,7 @@ fn register(tx: &mut Transaction<'_>, told: &Node) {
         if existing.status == NodeStatus::Down && node.status != NodeStatus::Down {
             push(tx, &mut node, &NodeEvent::new("Cluster", "Node re-registered"));
         }
-        // A node that registers again is still as ready as it was.
+        // Re-registering does not reset a ready node to initializing.
         let is_known = matches!(existing.status, NodeStatus::Ready | NodeStatus::Initializing);
         if node.status == NodeStatus::Initializing && is_known {
             node.status = existing.status;
@@ -170,7 +171,7 @@ fn set_drain(tx: &mut Transaction<'_>, id: &NodeId, drain: &NodeDrain, event: Op
     tx.put_node(node);
 }
 
-/// The record of a drain: begun now, gone on, or ended.
+/// Builds the metadata of a drain that starts, continues or ends.
 fn record(tx: &Transaction<'_>, existing: &Node, drain: &NodeDrain) -> DrainMetadata {
     let known = existing.last_drain.clone().filter(|_| existing.drain_strategy.is_some());
     let given = drain.metadata.clone().or_else(|| known.clone()).unwrap_or_default();

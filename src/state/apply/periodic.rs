@@ -1,4 +1,4 @@
-//! When periodic jobs were last launched: children are collected, this is not.
+//! Records the last launch of each periodic job. The record outlives garbage-collected children.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::command::RowTable;
 use crate::key::job_row_key;
 use crate::row::Row;
 
-/// Takes note of a launch when `child` is one.
+/// Records a launch if `child` is an instance of a periodic job.
 pub(super) fn record(tx: &mut Transaction<'_>, parent: &JobKey, child: &Job) {
     if child.dispatched || tx.state.job(parent).is_none_or(|parent| parent.periodic.is_none()) {
         return;
@@ -28,7 +28,7 @@ pub(super) fn record(tx: &mut Transaction<'_>, parent: &JobKey, child: &Job) {
     }
 }
 
-/// Forgets a job's last launch.
+/// Deletes a job's launch record.
 pub(super) fn forget(tx: &mut Transaction<'_>, key: &JobKey) {
     tx.remove_row(RowTable::PeriodicLaunches, &Arc::from(job_row_key(key)));
 }

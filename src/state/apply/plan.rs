@@ -1,4 +1,5 @@
-//! Plans: checked again node by node against the state as it is now, and carried out as far as they hold.
+//! Applies plans. Each node's part is checked again against the current state, and only valid parts
+//! are applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::{deployment, evaluation, status, summary};
 use crate::command::FirstPlan;
 use crate::tables::State;
 
-/// Carries out `plan` as far as it holds.
+/// Applies the valid parts of `plan`.
 pub(super) fn apply(tx: &mut Transaction<'_>, plan: &Plan) -> Arc<PlanResult> {
     let mut result =
         if is_outdated(tx.state, plan) { refused(plan) } else { judge(tx.state, plan) };
@@ -38,7 +39,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, plan: &Plan) -> Arc<PlanResult> {
         jobs.insert(planned.job_key());
     }
     for update in &result.deployment_updates {
-        // A deployment that ended meanwhile stays as it ended.
+        // A deployment that has become terminal since keeps its status.
         if let Ok(changed) = deployment::set_status(tx, update) {
             jobs.insert(changed.job_key());
         }
@@ -56,7 +57,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, plan: &Plan) -> Arc<PlanResult> {
     Arc::new(result)
 }
 
-/// Carries out what was decided about `job` before it was registered, whole or not at all; says whether.
+/// Applies the plan computed before `job` was registered, completely or not at all. Returns whether
+/// it was applied.
 pub(super) fn apply_first(tx: &mut Transaction<'_>, job: &Job, first: &FirstPlan) -> bool {
     if !first.plan.is_no_op() && !apply(tx, &first.plan).is_full() {
         return false;
@@ -68,8 +70,9 @@ pub(super) fn apply_first(tx: &mut Transaction<'_>, job: &Job, first: &FirstPlan
     true
 }
 
-/// Whether its evaluation was dealt with after the snapshot that the plan was made from. A worker that was told too late that an
-/// earlier plan is carried out makes it again: both together would place everything twice.
+/// Whether the plan's evaluation was processed after the plan's snapshot. A worker that learns too
+/// late that its earlier plan was applied submits another, and applying both would place everything
+/// twice.
 fn is_outdated(state: &State, plan: &Plan) -> bool {
     let eval = state.eval(&plan.eval_id);
     eval.is_some_and(|eval| eval.is_terminal() || eval.modify_index > plan.snapshot_index)
@@ -78,17 +81,18 @@ fn is_outdated(state: &State, plan: &Plan) -> bool {
 fn refused(plan: &Plan) -> PlanResult {
     let parts = [&plan.node_update, &plan.node_allocation, &plan.node_preemptions];
     let nodes = parts.into_iter().flat_map(|part| part.keys());
-    let reason = "its evaluation was dealt with meanwhile";
+    let reason = "the evaluation was already processed";
     let mut rejected_nodes: BTreeMap<_, _> =
         nodes.map(|node| (node.clone(), reason.to_owned())).collect();
     if rejected_nodes.is_empty() {
-        // Also of a plan for a deployment alone its worker is to know.
+        // A plan with only deployment changes has no nodes, but its worker must still see the
+        // rejection.
         rejected_nodes.insert(NodeId::default(), reason.to_owned());
     }
     PlanResult { rejected_nodes, ..PlanResult::default() }
 }
 
-/// The parts of a plan that hold, and why the others do not.
+/// Returns the valid parts of a plan, and the reason for each rejected node.
 fn judge(state: &State, plan: &Plan) -> PlanResult {
     let mut result = PlanResult {
         deployment: plan.deployment.clone(),
@@ -126,7 +130,7 @@ fn judge(state: &State, plan: &Plan) -> PlanResult {
     result
 }
 
-/// The allocation with the job it runs: its own, the plan's, or the version it names.
+/// Attaches the allocation's job: the one it embeds, the plan's, or the version it references.
 fn linked(state: &State, plan: &Plan, mut alloc: Allocation) -> Allocation {
     if alloc.job.is_none() && alloc.job_version.is_none() {
         alloc.job = plan
@@ -135,7 +139,7 @@ fn linked(state: &State, plan: &Plan, mut alloc: Allocation) -> Allocation {
             .or_else(|| state.alloc(&alloc.id).and_then(|existing| existing.job.clone()))
             .or_else(|| state.job(&alloc.job_key()).cloned());
     }
-    // The state's own copy of that version is shared by all who run it.
+    // Prefer the state's copy of the version, which all its allocations share.
     if let Some(job) = alloc.job.take() {
         alloc.job_version = Some(job.version);
         alloc.job_create_index = Some(job.create_index);
@@ -145,10 +149,10 @@ fn linked(state: &State, plan: &Plan, mut alloc: Allocation) -> Allocation {
     state.attach(alloc)
 }
 
-/// Whether a node can take its part of a plan now.
+/// Checks whether a node can accept its part of a plan.
 fn check(state: &State, plan: &Plan, id: &NodeId, placed: &[Allocation]) -> Result<(), String> {
     if placed.iter().all(Allocation::is_client_terminal) {
-        // Stops always hold, and so does what is noted of one that has ended.
+        // Stops and updates of terminal allocations are always valid.
         return Ok(());
     }
     if let Some(alloc) = placed.iter().find(|alloc| alloc.job.is_none()) {
@@ -174,7 +178,7 @@ fn check(state: &State, plan: &Plan, id: &NodeId, placed: &[Allocation]) -> Resu
         state.alloc(&alloc.id).is_some_and(|known| known.node_id == *id && !known.is_terminal())
     };
     if placed.iter().all(lives_here) {
-        // In-place updates only: they may stay even where nothing new may come.
+        // In-place updates are allowed even on a node that accepts no new placements.
         return Ok(());
     }
     if node.scheduling_eligibility == Eligibility::Ineligible || node.drain_strategy.is_some() {
@@ -183,7 +187,8 @@ fn check(state: &State, plan: &Plan, id: &NodeId, placed: &[Allocation]) -> Resu
     fits(state, plan, node, placed)
 }
 
-/// Looks at the kept sum of what is taken, not at all who take it. What the plan stops makes room for what it places.
+/// Checks capacity against the node's running usage total. Allocations that the plan stops free
+/// their resources for its placements.
 fn fits(state: &State, plan: &Plan, node: &Node, placed: &[Allocation]) -> Result<(), String> {
     let mut usage = state.node_use(&node.id).into_owned();
     let gone: BTreeSet<&AllocId> = [&plan.node_update, &plan.node_preemptions]
@@ -209,7 +214,7 @@ fn fits(state: &State, plan: &Plan, node: &Node, placed: &[Allocation]) -> Resul
     })
 }
 
-/// Canaries that were not placed are not the deployment's.
+/// Removes canaries on rejected nodes from the deployment.
 fn forget_unplaced_canaries(state: &State, result: &mut PlanResult) {
     let Some(planned) = &mut result.deployment else { return };
     let placed: HashSet<&AllocId> =
@@ -219,7 +224,8 @@ fn forget_unplaced_canaries(state: &State, result: &mut PlanResult) {
     }
 }
 
-/// Takes over that an allocation should stop; of its client status only what the servers may say.
+/// Marks an allocation as stopped or evicted. Of the client status, only `lost` and `unknown` are
+/// taken from the plan.
 fn stop(tx: &mut Transaction<'_>, planned: &Allocation) -> Option<JobKey> {
     let existing = tx.state.alloc(&planned.id).cloned()?;
     let is_evicted = !planned.preempted_by_allocation.is_empty();
@@ -246,7 +252,7 @@ fn stop(tx: &mut Transaction<'_>, planned: &Allocation) -> Option<JobKey> {
     Some(write(tx, stopped, planned, Some(&existing)))
 }
 
-/// Places an allocation, or changes it where it is.
+/// Creates an allocation or updates it in place.
 fn place(tx: &mut Transaction<'_>, planned: &Allocation) -> JobKey {
     let existing = tx.state.alloc(&planned.id).cloned();
     let mut placed = planned.clone();
@@ -271,9 +277,9 @@ fn place(tx: &mut Transaction<'_>, planned: &Allocation) -> JobKey {
     write(tx, placed, planned, existing.as_deref())
 }
 
-/// That an allocation is lost or unknown the servers know better than its node.
+/// Copies the client statuses that servers decide: `lost` and `unknown`.
 fn take_server_status(alloc: &mut Allocation, planned: &Allocation) {
-    // So is that it came back.
+    // Servers also record reconnects, in the state history.
     if planned.alloc_states.len() > alloc.alloc_states.len() {
         alloc.alloc_states.clone_from(&planned.alloc_states);
     }

@@ -1,4 +1,5 @@
-//! A snapshot, gathered and put in the place of the state. `state::restoration` draws the steps.
+//! Applies a snapshot restore: collects the chunks, then replaces the state. `crate::restore` has a
+//! diagram of the steps.
 
 use std::sync::Arc;
 
@@ -37,39 +38,39 @@ pub(super) fn carry_out(tx: &mut Transaction<'_>, step: &Restoration) -> Result<
     Ok(Reply::Done)
 }
 
-/// That so many parts of that very snapshot have come.
+/// Checks that restore `id` is in progress and has exactly `parts` chunks.
 fn expect(state: &State, id: &str, parts: usize) -> Result<(), Refusal> {
     let is_that = state.restoration.get(&0).is_some_and(|first| first.id == id);
     if is_that && state.restoration.len() == parts {
         return Ok(());
     }
-    let text = "this restoration was given up, or another has begun since; begin again";
+    let text = "the restore was aborted or superseded by another; start it again";
     Err(Refusal::Conflict(text.to_owned()))
 }
 
-/// The state that the snapshot stands for, as of now.
+/// Builds the state from the received chunks, at the current index.
 fn restored(tx: &Transaction<'_>) -> Result<State, Refusal> {
     let mut state = State::new();
     for row in tx.state.restoration.values().flat_map(|part| &part.rows) {
-        // A newer binary may have tables that this one does not know.
+        // A snapshot from a newer version may contain unknown tables.
         let Some(table) = Table::named(&row.0) else { continue };
         let restored = state.restore_row(table, &row.1, row.2.get());
         restored.map_err(|error| Refusal::Invalid(error.to_string()))?;
     }
-    // Who else was there then is not there before it is heard of. Those that are here are as they are, whatever the
-    // snapshot says of them.
+    // Nodes from the snapshot are not ready until they send a heartbeat. Currently registered nodes
+    // override the snapshot.
     for node in state.nodes.values().cloned().collect::<Vec<_>>() {
         state.insert_node(Node { status: NodeStatus::Initializing, ..Node::clone(&node) });
     }
     for node in tx.state.nodes.values() {
         state.nodes.insert(node.id.clone(), Arc::clone(node));
     }
-    // Nodes may have been told something newer since, which holds no longer.
+    // Bump the index, so that nodes which have seen newer updates fetch these allocations again.
     for alloc in state.allocs.values().cloned().collect::<Vec<_>>() {
         let alloc = Allocation { alloc_modify_index: tx.index, ..Allocation::clone(&alloc) };
         state.allocs.insert(alloc.id.clone(), Arc::new(alloc));
     }
-    // A secret that was replaced since, because it got out, must not open anything again.
+    // Keep the current salts: a leaked secret that was rotated must not become valid again.
     for (key, salt) in tx.state.rows(RowTable::Salts) {
         state.plain_mut(RowTable::Salts).insert(Arc::clone(key), Arc::clone(salt));
     }

@@ -1,4 +1,4 @@
-//! Root keys: made, made active, removed. `model::root_key` draws their states.
+//! Applies root key rotation, activation and removal. `model::root_key` has the state diagram.
 
 use stead_model::root_key::Rotation;
 use stead_model::{KeyId, RootKey, RootKeyState, Timestamp};
@@ -6,7 +6,7 @@ use stead_model::{KeyId, RootKey, RootKeyState, Timestamp};
 use super::transaction::Transaction;
 use crate::command::{Refusal, Reply};
 
-/// Adds a key.
+/// Adds a key and updates the states of the existing ones.
 pub(super) fn rotate(tx: &mut Transaction<'_>, key: &RootKey, rotation: Rotation) -> Reply {
     let (state, publish_time) = match rotation {
         Rotation::First if tx.state.active_root_key().is_some() => return Reply::Done,
@@ -25,18 +25,19 @@ pub(super) fn rotate(tx: &mut Transaction<'_>, key: &RootKey, rotation: Rotation
     Reply::Done
 }
 
-/// Makes a prepublished key the active one.
+/// Activates a prepublished key.
 pub(super) fn activate(tx: &mut Transaction<'_>, id: &KeyId) -> Result<Reply, Refusal> {
     let key = tx.state.root_key(id).cloned().ok_or_else(not_found)?;
     if key.state != RootKeyState::Prepublished || key.publish_time > tx.time {
-        return Err(Refusal::Conflict(format!("root key {id} does not wait to become active")));
+        return Err(Refusal::Conflict(format!("root key {id} is not due for activation")));
     }
     change(tx, |_, key| key.state.after_rotation());
     tx.put_root_key(RootKey { state: RootKeyState::Active, ..RootKey::clone(&key) });
     Ok(Reply::Done)
 }
 
-/// Removes a key that nobody needs. Nomad: with `force` also one that is needed, and what it has sealed is lost.
+/// Removes an unused key. Unlike in Nomad, there is no `force` that removes a key in use and loses
+/// the data it encrypts.
 pub(super) fn remove(tx: &mut Transaction<'_>, id: &KeyId) -> Result<Reply, Refusal> {
     let key = tx.state.root_key(id).ok_or_else(not_found)?;
     if key.state == RootKeyState::Active {
@@ -44,13 +45,13 @@ pub(super) fn remove(tx: &mut Transaction<'_>, id: &KeyId) -> Result<Reply, Refu
         return Err(Refusal::Conflict(text.to_owned()));
     }
     if tx.state.is_root_key_used(id) {
-        let text = "root key in use, cannot delete: variables are sealed with it; \
-                    `operator root keyring rotate -full` seals them with another";
+        let text = "root key in use, cannot delete: variables are encrypted with it; run `operator root \
+         keyring rotate -full` to re-encrypt them";
         return Err(Refusal::Conflict(text.to_owned()));
     }
     if tx.state.has_root_key_signed(key) {
-        let text = "root key in use, cannot delete: tasks that run have tokens that were signed with it; \
-                    it can go when they have been replaced";
+        let text = "root key in use, cannot delete: running tasks have tokens signed with it; retry \
+         after they have been replaced";
         return Err(Refusal::Conflict(text.to_owned()));
     }
     tx.remove_root_key(id);
@@ -61,7 +62,7 @@ fn not_found() -> Refusal {
     Refusal::NotFound("root key not found".to_owned())
 }
 
-/// A key that is rekeying has done so when nothing is sealed with it any more.
+/// Marks rekeying keys inactive once no variable is encrypted with them.
 pub(super) fn settle(tx: &mut Transaction<'_>) {
     change(tx, |tx, key| {
         let is_done = key.state == RootKeyState::Rekeying && !tx.state.is_root_key_used(&key.id);

@@ -1,4 +1,4 @@
-//! Plain rows: namespaces, pools, configurations. And the cluster's identity.
+//! Applies changes to plain JSON rows (namespaces, node pools, configuration) and the cluster ID.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::transaction::Transaction;
 use crate::command::{Refusal, Reply, RowTable};
 use crate::row::Row;
 
-/// Writes a row, unless it is not at the index that was assumed.
+/// Writes a row, unless `check_index` differs from its modify index.
 pub(super) fn put(
     tx: &mut Transaction<'_>,
     table: RowTable,
@@ -24,13 +24,13 @@ pub(super) fn put(
     }
     let created = existing.map_or(tx.index, |row| row.create_index);
     let Some(row) = Row::new(value.clone(), created, tx.index) else {
-        return Err(Refusal::Invalid(format!("`{key}` is no object")));
+        return Err(Refusal::Invalid(format!("`{key}` is not a JSON object")));
     };
     tx.put_row(table, key.into(), row);
     Ok(Reply::Done)
 }
 
-/// Removes a row.
+/// Deletes a row.
 pub(super) fn delete(
     tx: &mut Transaction<'_>,
     table: RowTable,
@@ -40,7 +40,8 @@ pub(super) fn delete(
     removed.map(|_| Reply::Done).ok_or_else(|| Refusal::NotFound(format!("`{key}` not found")))
 }
 
-/// Nomad: a pool comes into being when the first node names it.
+/// Creates a node pool if it does not exist. As in Nomad, the first node that names a pool creates
+/// it.
 pub(super) fn ensure_pool(tx: &mut Transaction<'_>, name: &str) {
     if name.is_empty() || tx.state.row(RowTable::NodePools, name).is_some() {
         return;
@@ -52,7 +53,7 @@ pub(super) fn ensure_pool(tx: &mut Transaction<'_>, name: &str) {
     }
 }
 
-/// Sets the identity once.
+/// Sets the cluster ID unless it is already set.
 pub(super) fn set_cluster_id(tx: &mut Transaction<'_>, id: &str) -> Reply {
     if tx.state.cluster_id().is_none() {
         tx.set_cluster_id(id);

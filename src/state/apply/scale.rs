@@ -1,4 +1,4 @@
-//! Scaling: counts of groups, the record of what scaled them, and the policies their jobs carry.
+//! Applies scaling: group counts, scaling events and scaling policies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::command::{Refusal, Reply, RowTable};
 use crate::key::job_row_key;
 use crate::row::Row;
 
-/// How many scaling events of a group are kept.
+/// Number of scaling events retained per group.
 const KEPT_EVENTS: usize = 20;
 
-/// A wish to scale a group, or the record of something that did not become one.
+/// A scaling request. Without a count, it only records an event.
 pub(super) struct Scale<'a> {
     pub(super) key: &'a JobKey,
     pub(super) group: &'a str,
@@ -24,7 +24,7 @@ pub(super) struct Scale<'a> {
     pub(super) event: &'a Value,
 }
 
-/// Changes a group's count and records why.
+/// Changes a group's count and records the event.
 pub(super) fn scale(
     tx: &mut Transaction<'_>,
     scale: &Scale<'_>,
@@ -71,7 +71,7 @@ fn set_count(tx: &mut Transaction<'_>, existing: &Arc<Job>, group: &str, count: 
     job::add_version(tx, existing, scaled)
 }
 
-/// Puts an event at the head of the group's.
+/// Prepends an event to the group's scaling events.
 fn record(tx: &mut Transaction<'_>, scale: &Scale<'_>, before: i64, eval_id: Value) {
     let key: Arc<str> = job_row_key(scale.key).into();
     let existing = tx.state.row(RowTable::ScalingEvents, &key).cloned();
@@ -101,7 +101,7 @@ fn record(tx: &mut Transaction<'_>, scale: &Scale<'_>, before: i64, eval_id: Val
     }
 }
 
-/// Writes the rows of the policies that a job carries, and removes those it carries no more. A stopped job
+/// Writes the rows of a job's scaling policies, and removes those it no longer has. A stopped job
 /// has none.
 pub(super) fn write_policies(tx: &mut Transaction<'_>, job: &Job, before: Option<&Job>) {
     let wanted = if job.stop { BTreeMap::new() } else { policies(job) };
@@ -124,7 +124,7 @@ pub(super) fn write_policies(tx: &mut Transaction<'_>, job: &Job, before: Option
     }
 }
 
-/// Removes what is kept about the scaling of a job.
+/// Deletes a job's scaling policies and events.
 pub(super) fn forget(tx: &mut Transaction<'_>, job: &Job) {
     for id in policy_ids(tx, job) {
         tx.remove_row(RowTable::ScalingPolicies, &id);
@@ -132,7 +132,7 @@ pub(super) fn forget(tx: &mut Transaction<'_>, job: &Job) {
     tx.remove_row(RowTable::ScalingEvents, &Arc::from(job_row_key(&job.key())));
 }
 
-/// The rows that were written for this version of a job.
+/// Returns the IDs of the stored policy rows of this job version.
 fn policy_ids(tx: &Transaction<'_>, job: &Job) -> Vec<Arc<str>> {
     let is_own = |id: &String| {
         let target = tx.state.row(RowTable::ScalingPolicies, id).map(|row| &row.value["Target"]);
@@ -141,23 +141,23 @@ fn policy_ids(tx: &Transaction<'_>, job: &Job) -> Vec<Arc<str>> {
     policies(job).into_keys().filter(is_own).map(Arc::from).collect()
 }
 
-/// The policies of a job's groups and tasks.
+/// Iterates over the policies of a job's groups and tasks.
 fn each_policy(job: &Job) -> impl Iterator<Item = &ScalingPolicy> {
     job.task_groups.iter().flat_map(|group| {
         group.scaling.iter().chain(group.tasks.iter().flat_map(|task| &task.scaling_policies))
     })
 }
 
-/// The same by their ids.
+/// Returns a job's policies by ID.
 fn policies(job: &Job) -> BTreeMap<String, ScalingPolicy> {
     each_policy(job).map(|policy| (policy.id.clone(), policy.clone())).collect()
 }
 
-/// Gives the policies in a job their ids and targets. An id follows from what the policy is for, so that every server and
-/// every later version of the job finds the same.
+/// Sets the IDs and targets of a job's policies. The ID is derived from the target and type, so it
+/// is the same on every server and in every job version.
 pub(super) fn identify(job: &mut Job) {
     if each_policy(job).next().is_none() {
-        // Its groups stay shared.
+        // Returning early avoids copying the shared task groups.
         return;
     }
     let (namespace, id) = (job.namespace.clone(), job.id.clone());

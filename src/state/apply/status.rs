@@ -1,4 +1,4 @@
-//! A job's status, derived from its allocations, deployments and evaluations.
+//! Derives a job's status from its allocations, deployments and evaluations.
 
 use stead_model::{Job, JobKey, JobStatus, JobType};
 
@@ -6,13 +6,13 @@ use super::summary;
 use super::transaction::Transaction;
 use crate::tables::{State, parent_key};
 
-/// Derives the status of a job again and writes it when it changed.
+/// Recomputes a job's status and stores it if it has changed.
 pub(super) fn refresh(tx: &mut Transaction<'_>, key: &JobKey) {
     refresh_when(tx, key, Remains::Known);
 }
 
-/// As [`refresh`], after evaluations or allocations were collected: that nothing is left does not mean that
-/// nothing was there yet.
+/// Like [`refresh`], after garbage collection. A job with no evaluations or allocations left is
+/// then dead, not pending.
 pub(super) fn refresh_after_collection(tx: &mut Transaction<'_>, key: &JobKey) {
     refresh_when(tx, key, Remains::Collected);
 }

@@ -1,4 +1,4 @@
-//! How many allocations of a job, and how many of its children, are in which state.
+//! Maintains job summaries: allocation and child job counts by status.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use stead_model::{Allocation, ClientStatus, Evaluation, Job, JobKey, JobStatus};
 use super::transaction::Transaction;
 use crate::command::Reply;
 
-/// Makes a summary for a job, or adds the groups that are new. Groups that are gone keep their counts.
+/// Creates a job's summary, or adds its new groups. Removed groups keep their counts.
 pub(super) fn ensure(tx: &mut Transaction<'_>, job: &Job) {
     let key = job.key();
     let existing = tx.state.job_summary(&key).filter(|s| s.create_index >= job.create_index);
@@ -36,7 +36,7 @@ fn existing_is_missing(tx: &Transaction<'_>, key: &JobKey) -> bool {
     tx.state.job_summary(key).is_none()
 }
 
-/// Counts an allocation that was placed or whose client status changed.
+/// Updates the counts for an allocation that was placed or whose client status changed.
 pub(super) fn count_alloc(
     tx: &mut Transaction<'_>,
     alloc: &Allocation,
@@ -61,7 +61,7 @@ pub(super) fn count_alloc(
 fn change(tx: &mut Transaction<'_>, alloc: &Allocation, act: impl FnOnce(&mut GroupSummary)) {
     let key = alloc.job_key();
     let created = alloc.job.as_ref().map(|job| job.create_index);
-    // A summary of a later job of that ID does not count the allocations of the purged one.
+    // The summary of a new job with the same ID must not count allocations of the purged one.
     let Some(summary) =
         tx.state.job_summary(&key).filter(|s| Some(s.create_index) == created).cloned()
     else {
@@ -85,7 +85,7 @@ fn bin(group: &mut GroupSummary, status: ClientStatus) -> &mut i64 {
     }
 }
 
-/// Takes over how many allocations an evaluation could not place.
+/// Copies an evaluation's queued allocation counts into the summary.
 pub(super) fn set_queued(tx: &mut Transaction<'_>, eval: &Evaluation) {
     if eval.queued_allocations.is_empty() {
         return;
@@ -103,7 +103,7 @@ pub(super) fn set_queued(tx: &mut Transaction<'_>, eval: &Evaluation) {
     }
 }
 
-/// Counts a new child of a job.
+/// Counts a new child job.
 pub(super) fn add_child(tx: &mut Transaction<'_>, parent: &JobKey, status: JobStatus) {
     change_children(tx, parent, |children| {
         let count = child_bin(children, status);
@@ -111,7 +111,7 @@ pub(super) fn add_child(tx: &mut Transaction<'_>, parent: &JobKey, status: JobSt
     });
 }
 
-/// Counts a child whose status changed.
+/// Moves a child job from one status count to another.
 pub(super) fn move_child(
     tx: &mut Transaction<'_>,
     parent: &JobKey,
@@ -147,7 +147,7 @@ fn child_bin(children: &mut ChildrenSummary, status: JobStatus) -> &mut i64 {
     }
 }
 
-/// Counts everything again from the allocations and jobs that are there. Queued ones are kept.
+/// Recomputes all summaries from the stored allocations and jobs. Queued counts are preserved.
 pub(super) fn recount(tx: &mut Transaction<'_>) -> Reply {
     let jobs: Vec<Arc<Job>> = tx.state.jobs().cloned().collect();
     for job in jobs {

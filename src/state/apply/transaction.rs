@@ -1,4 +1,4 @@
-//! One command at work: the state, where it stands in the log, and what it has changed so far.
+//! The context of one command being applied: the state, the log index and the changes so far.
 
 use std::sync::Arc;
 
@@ -17,12 +17,13 @@ use crate::restore::Part;
 use crate::row::Row;
 use crate::tables::{State, version_key};
 
-/// Every `put_` stamps the row's modify index; every change is noted.
+/// Mutates the state. Every `put_*` method sets the row's modify index, and every change is
+/// recorded.
 pub(super) struct Transaction<'a> {
     pub(super) state: &'a mut State,
     pub(super) index: Index,
     pub(super) time: Timestamp,
-    /// Whether the state is another one than before.
+    /// Whether a restore replaced the whole state.
     pub(super) is_replaced: bool,
     changes: Vec<Change>,
 }
@@ -32,7 +33,7 @@ impl<'a> Transaction<'a> {
         Self { state, index, time, is_replaced: false, changes: Vec::new() }
     }
 
-    /// What changed, each row once, as it is at the end.
+    /// Returns the final change of each row.
     pub(super) fn into_changes(self) -> Vec<Change> {
         if self.changes.len() < 2 {
             return self.changes;
@@ -59,21 +60,21 @@ impl<'a> Transaction<'a> {
         self.changes.push(Change { row, object, is_removed: true });
     }
 
-    /// Makes `job` the current version, or changes it when it is.
+    /// Stores `job` as the current version.
     pub(super) fn put_job(&mut self, mut job: Job) -> Arc<Job> {
         job.modify_index = self.index;
         let key = job.key();
         let former = self.state.job(&key).map(|old| version_key(old));
         let job = self.state.insert_job(job);
         if let Some(former) = former.filter(|former| *former != version_key(&job)) {
-            // On disk it was in the job's own row until now.
+            // The previous version was stored in the job's row and now needs a row of its own.
             self.note(RowKey::Version(former), Object::None);
         }
         self.note(RowKey::Job(key), Object::Job(Arc::clone(&job)));
         job
     }
 
-    /// Changes a version that is not the current one.
+    /// Updates a version that is not the current one.
     pub(super) fn put_version(&mut self, mut job: Job) {
         job.modify_index = self.index;
         let key = version_key(&job);
@@ -86,11 +87,11 @@ impl<'a> Transaction<'a> {
         self.note_removed(RowKey::Version(key), Object::None);
     }
 
-    /// Removes the job's row; its versions are removed or kept one by one.
+    /// Removes the job's row. Its versions are pruned separately.
     pub(super) fn remove_job(&mut self, key: &JobKey) -> Option<Arc<Job>> {
         let job = self.state.remove_job(key)?;
         self.note_removed(RowKey::Job(key.clone()), Object::Job(Arc::clone(&job)));
-        // It moves out of the job's row, should it be kept.
+        // If the current version is retained, it now needs a row of its own.
         self.note(RowKey::Version(version_key(&job)), Object::None);
         Some(job)
     }
@@ -132,7 +133,8 @@ impl<'a> Transaction<'a> {
         Some(eval)
     }
 
-    /// What is to stop, or has, leaves the catalogue with the same command.
+    /// Stores an allocation. A terminal allocation's services leave the catalog in the same
+    /// command.
     pub(super) fn put_alloc(&mut self, mut alloc: Allocation) {
         alloc.modify_index = self.index;
         if alloc.is_terminal() {
@@ -151,7 +153,7 @@ impl<'a> Transaction<'a> {
         Some(alloc)
     }
 
-    /// Notes what changed of an allocation's entries in the catalogue.
+    /// Records the changes to an allocation's service registrations.
     fn note_services(&mut self, before: Option<&Allocation>, after: Option<&Allocation>) {
         let listed = |alloc: Option<&Allocation>| -> Vec<ServiceRegistration> {
             alloc.into_iter().flat_map(Allocation::service_registrations).collect()
@@ -224,7 +226,8 @@ impl<'a> Transaction<'a> {
         variable
     }
 
-    /// Changes something of a variable that nobody waits for: no index rises.
+    /// Updates a variable without raising any index or emitting an event, so blocking queries do
+    /// not return.
     pub(super) fn keep_variable(&mut self, variable: SealedVariable) -> Arc<SealedVariable> {
         let variable = self.state.insert_variable(variable);
         let row = RowKey::Variable(variable.metadata.key.clone());
@@ -271,7 +274,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Notes that the first token of an operator was made.
+    /// Records the ACL bootstrap at the current index.
     pub(super) fn set_acl_bootstrap(&mut self) {
         self.state.acl.bootstrap = self.index;
         self.note(RowKey::AclBootstrap, Object::None);

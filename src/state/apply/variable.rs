@@ -1,4 +1,4 @@
-//! Variables and their locks. What they hold was sealed before it came here.
+//! Applies changes to variables and their locks. Items arrive already encrypted.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::root_key;
 use super::transaction::Transaction;
 use crate::command::{LockOperation, Refusal, Reply, SealedAgain};
 
-/// Writes a variable, if it is at the index that was assumed and its lock is the writer's.
+/// Writes a variable, subject to the check-and-set index and its lock.
 pub(super) fn put(
     tx: &mut Transaction<'_>,
     key: &VariableKey,
@@ -22,7 +22,7 @@ pub(super) fn put(
     write(tx, key, sealed, old.and_then(|old| old.metadata.lock.clone()))
 }
 
-/// Removes a variable.
+/// Deletes a variable.
 pub(super) fn delete(
     tx: &mut Transaction<'_>,
     key: &VariableKey,
@@ -35,7 +35,7 @@ pub(super) fn delete(
     Ok(Reply::Done)
 }
 
-/// Does something with a variable's lock.
+/// Acquires, renews or releases a variable's lock.
 pub(super) fn lock(
     tx: &mut Transaction<'_>,
     key: &VariableKey,
@@ -68,7 +68,8 @@ pub(super) fn lock(
     }
 }
 
-/// Puts what was sealed again in the place of what was sealed with a key that is to be retired, if that is still there.
+/// Stores re-encrypted variables. Skips any that have changed since, or whose new key is no longer
+/// active.
 pub(super) fn seal_again(tx: &mut Transaction<'_>, again: &[SealedAgain]) -> Reply {
     for SealedAgain { key, modify_index, sealed } in again {
         let old = tx.state.variable(key).filter(|old| old.metadata.modify_index == *modify_index);
@@ -81,7 +82,8 @@ pub(super) fn seal_again(tx: &mut Transaction<'_>, again: &[SealedAgain]) -> Rep
     Reply::Done
 }
 
-/// Only its holder writes what is locked, and who names a lock must hold it.
+/// Checks the lock and the check-and-set index. A locked variable requires the holder's `lock_id`,
+/// and a given `lock_id` must be held.
 fn check(
     tx: &Transaction<'_>,
     old: Option<&SealedVariable>,
@@ -99,7 +101,7 @@ fn check(
     Ok(())
 }
 
-/// Writes what a variable holds, and its lock for as long as that means anything.
+/// Stores a variable's items, and its lock unless the TTL and lock delay have both passed.
 fn write(
     tx: &mut Transaction<'_>,
     key: &VariableKey,
@@ -128,7 +130,7 @@ fn is_current(tx: &Transaction<'_>, sealed: &Sealed) -> bool {
     key.is_some_and(|key| key.state == RootKeyState::Active)
 }
 
-/// The variable without its lock, and the lock, if that is held under this id.
+/// Splits a variable from its lock. Fails unless the lock is held under `id`.
 fn held(
     tx: &Transaction<'_>,
     old: Option<Arc<SealedVariable>>,

@@ -1,4 +1,4 @@
-//! Versions of a job: kept, marked stable, named.
+//! Job versions: retention, stability and tags.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use crate::command::{Refusal, Reply};
 use crate::key::VersionKey;
 use crate::tables::version_key;
 
-/// How many versions of a job are kept at least.
+/// Minimum number of versions retained per job.
 pub(super) const KEPT: usize = 6;
 
-/// Forgets old versions: all but the newest six, those with a name, the newest that ran well, and those that
-/// an allocation runs. Of a job that was purged only the last kind is kept.
+/// Deletes old versions. Retains the newest six, tagged ones, the latest stable one, and those that
+/// an allocation references. For a purged job, only referenced versions are retained.
 pub(super) fn prune(tx: &mut Transaction<'_>, key: &JobKey) {
     let all: Vec<Arc<Job>> = {
         let version = |created| VersionKey { job: key.clone(), created, version: 0 };
@@ -50,7 +50,7 @@ pub(super) fn prune(tx: &mut Transaction<'_>, key: &JobKey) {
     }
 }
 
-/// Marks a version as one that ran well, or not.
+/// Marks a version as stable or unstable.
 pub(super) fn set_stability(
     tx: &mut Transaction<'_>,
     key: &JobKey,
@@ -66,7 +66,7 @@ pub(super) fn set_stability(
     Ok(Reply::Job { job_modify_index: current.job_modify_index, version, eval_id })
 }
 
-/// Names a version, or takes the name away.
+/// Sets or removes a version tag.
 pub(super) fn set_tag(
     tx: &mut Transaction<'_>,
     key: &JobKey,
@@ -79,7 +79,8 @@ pub(super) fn set_tag(
     }
 }
 
-/// Names a version. A name belongs to one version of a job; naming the same one again changes the words.
+/// Tags a version. A tag name is unique within a job; tagging the same version again updates the
+/// description.
 fn tag(
     tx: &mut Transaction<'_>,
     key: &JobKey,
@@ -106,7 +107,7 @@ fn tag(
     Ok(Reply::Job { job_modify_index: current.job_modify_index, version, eval_id: None })
 }
 
-/// Takes a name away.
+/// Removes a tag.
 fn untag(tx: &mut Transaction<'_>, key: &JobKey, name: &str) -> Result<Reply, Refusal> {
     let current = existing(tx, key)?;
     let Some(job) = tagged(tx, key, name) else {

@@ -1,4 +1,4 @@
-//! ◆ What lists hold, and maps out of maps.
+//! Membership tests, map merging and grouping. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -34,14 +34,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["byPort"], &[Any], |call| group(call, "Port")),
 ];
 
-/// Whether a list has an item, or a text a part. Numbers of different kinds are different.
+/// Whether a list contains an item, or a string a substring. Integers never equal floats.
 fn holds(all: &Value, one: &Value, fuel: &mut Fuel) -> Result<bool, String> {
     Ok(match (all, one) {
         (Value::List(list), _) => {
             fuel.spend(1 + list.len() / 4)?;
             list.iter().any(|item| match (item, one) {
                 (Value::Text(item), Value::Text(one)) => item == one,
-                #[expect(clippy::float_cmp, reason = "as the template asks")]
+                #[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
                 (Value::Float(item), Value::Float(one)) => item == one,
                 _ => item.whole().is_some_and(|item| one.whole() == Some(item)),
             })
@@ -54,7 +54,7 @@ fn holds(all: &Value, one: &Value, fuel: &mut Fuel) -> Result<bool, String> {
     })
 }
 
-/// How many items of the first argument the second one has.
+/// Counts the items of the first argument that the second contains.
 fn count(call: &mut Call<'_, '_>) -> Result<usize, String> {
     let mut count = 0;
     for item in call.items(0) {
@@ -63,16 +63,16 @@ fn count(call: &mut Call<'_, '_>) -> Result<usize, String> {
     Ok(count)
 }
 
-/// Which of two maps decides where both have a value.
+/// The map whose value is used when both have a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wins {
-    /// The one that is merged into, unless its value is zero.
+    /// The destination, unless its value is a zero value.
     First,
-    /// The one that is merged.
+    /// The source.
     Last,
 }
 
-/// Puts into a map what another has, and does the same with maps that both have.
+/// Merges `from` into `into`, recursing into nested maps.
 pub(super) fn merge(into: &Map, from: &Map, wins: Wins, fuel: &mut Fuel) -> Result<(), String> {
     for (key, value) in from.entries() {
         fuel.spend(1)?;
@@ -85,7 +85,7 @@ pub(super) fn merge(into: &Map, from: &Map, wins: Wins, fuel: &mut Fuel) -> Resu
     Ok(())
 }
 
-/// A map whose keys are paths as maps within maps.
+/// Expands a map with slash-separated keys into nested maps.
 fn explode(call: &mut Call<'_, '_>) -> Outcome {
     let all = Map::new(&Type::Text, &Any);
     for (key, value) in call.map(0)?.entries() {
@@ -102,7 +102,7 @@ fn explode(call: &mut Call<'_, '_>) -> Outcome {
             }
             let inner = match map.get(&key) {
                 Some(Value::Map(inner)) => inner,
-                Some(_) => return Err("a path leads through what is not a map".to_owned()),
+                Some(_) => return Err("a path component is not a map".to_owned()),
                 None => {
                     let inner = Map::new(&Type::Text, &Any);
                     map.set(key, Value::Map(inner.clone()))?;
@@ -115,7 +115,7 @@ fn explode(call: &mut Call<'_, '_>) -> Outcome {
     Ok(Value::Map(all))
 }
 
-/// Services by what a field of them says, which may be several things.
+/// Groups services by a field. A list field puts the service in several groups.
 fn group(call: &mut Call<'_, '_>, field: &str) -> Outcome {
     let mut groups: BTreeMap<Key, Vec<Value>> = BTreeMap::new();
     for item in call.items(0) {
@@ -123,7 +123,7 @@ fn group(call: &mut Call<'_, '_>, field: &str) -> Outcome {
             Value::Object(object) => object.member(field, &[]),
             _ => None,
         };
-        let said = said.ok_or_else(|| format!("a {} has no {field}", item.type_of()))??;
+        let said = said.ok_or_else(|| format!("type {} has no field {field}", item.type_of()))??;
         let keys = match &said {
             Value::List(list) => list.to_vec(),
             _ => vec![said],

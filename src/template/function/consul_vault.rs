@@ -1,4 +1,5 @@
-//! ◆ The functions that ask Consul or Vault, which this agent does not speak to.
+//! Stubs of the Consul and Vault functions, which stead does not support.
+//! Pure: no I/O, clock or randomness.
 
 use super::{Function, open};
 use crate::go::Type::Any;
@@ -33,10 +34,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         &[],
         Any,
         |_| {
-            Err("it needs Consul, and no Consul is configured; `nomadService` reads services of jobs, `nomadVar` what is kept for them".to_owned())
+            Err("requires Consul, which is not configured; hint: use `nomadService` for services \
+             and `nomadVar` for variables".to_owned())
         },
     ),
     open(&["pkiCert", "secret", "secrets"], &[], Any, |_| {
-        Err("it needs Vault, and no Vault is configured".to_owned())
+        Err("requires Vault, which is not configured".to_owned())
     }),
 ];

@@ -1,4 +1,4 @@
-//! ◆ Text to values and back.
+//! Parsing and serialization functions. Pure: no I/O, clock or randomness.
 
 use super::{Call, Function, Outcome, fixed, json, made, toml, yaml};
 use crate::go::Type::{Any, Text};
@@ -21,7 +21,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     fixed(&["parseUint"], &[Text], |call| {
         let number = |text: &str| parse_uint(or_zero(text), 10);
-        parsed(call, number, Value::Uint64, "a whole number above zero")
+        parsed(call, number, Value::Uint64, "a non-negative integer")
     }),
     fixed(&["parseJSON"], &[Text], |call| {
         call.fuel.spend(call.bytes(0).len())?;
@@ -49,12 +49,12 @@ fn or_zero(text: &str) -> &str {
     if text.is_empty() { "0" } else { text }
 }
 
-/// An empty text is an empty map.
+/// Returns the result for empty input, which is an empty map.
 fn nothing() -> Value {
     Value::Map(Map::new(&Text, &Any))
 }
 
-/// What an argument says. The error does not repeat it, since it may be a secret.
+/// Parses the first argument. The error omits it, because it may be a secret.
 fn parsed<T>(
     call: &Call<'_, '_>,
     parse: impl Fn(&str) -> Option<T>,
@@ -62,5 +62,5 @@ fn parsed<T>(
     wanted: &str,
 ) -> Outcome {
     let parsed = parse(call.text(0)?);
-    parsed.map(value).ok_or_else(|| format!("its argument is not {wanted}"))
+    parsed.map(value).ok_or_else(|| format!("argument is not {wanted}"))
 }

@@ -1,4 +1,4 @@
-//! ◆ Base 64 and hashes.
+//! Base64 and hash functions. Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -20,12 +20,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["sha256Hex"], &[Text], |call| made(hex(&Sha256::digest(call.bytes(0))))),
     fixed(&["hmacSHA256Hex"], &[Text, Text], |call| {
         let mac = Hmac::<Sha256>::new_from_slice(call.bytes(1));
-        let mac = mac.map_err(|_| "its key is of a wrong length".to_owned())?;
+        let mac = mac.map_err(|_| "invalid key length".to_owned())?;
         made(hex(&mac.chain_update(call.bytes(0)).finalize().into_bytes()))
     }),
 ];
 
-/// The bytes of a text in base 64, which may have line ends in it.
+/// Decodes base64, ignoring line breaks.
 pub(super) fn decode(engine: &impl base64::Engine, text: &[u8]) -> Result<Vec<u8>, String> {
     let text: Vec<u8> =
         text.iter().copied().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
@@ -43,7 +43,7 @@ pub(super) fn decode(engine: &impl base64::Engine, text: &[u8]) -> Result<Vec<u8
 
 pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut out, byte| {
-        // Writing to memory does not fail.
+        // Writing to a `String` cannot fail.
         write!(out, "{byte:02x}").unwrap_or_default();
         out
     })

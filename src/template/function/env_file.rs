@@ -1,4 +1,4 @@
-//! ◆ The task's environment and files.
+//! Functions that access the task's environment and files. Pure: no I/O, clock or randomness.
 
 use super::{Call, Function, Outcome, check_length, fixed, made, open};
 use crate::dependency::{Dependency, Standing};
@@ -16,11 +16,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         None => Ok(call.value(1).clone()),
     }),
     fixed(&["file"], &[Text], file),
-    open(&["plugin"], &[], Any, |_| Err("no agent offers this function".to_owned())),
+    open(&["plugin"], &[], Any, |_| Err("plugins are not supported".to_owned())),
     open(&["writeToFile"], &[Text, Text, Text, Text], Text, write_to_file),
 ];
 
-/// Files that a template may write beside its own.
+/// Maximum number of files that `writeToFile` may create in one render.
 const SIDE_FILES: usize = 100;
 
 fn variable(call: &mut Call<'_, '_>) -> Result<Option<String>, String> {
@@ -38,13 +38,16 @@ fn file(call: &mut Call<'_, '_>) -> Outcome {
     content.map_or_else(|| Ok(Value::text("")), made)
 }
 
-/// Path, user, group, permissions, perhaps `append` and `newline`, and last what is written. It is written when the rendering
-/// counts, so `append` adds to what the same rendering wrote there.
+/// Implements `writeToFile path user group mode [flags]
+/// content`, where the flags are `append` and `newline`.
+///
+/// Files are written only after a complete render, so `append` extends the content from the same
+/// render.
 fn write_to_file(call: &mut Call<'_, '_>) -> Outcome {
     let (path, user, group, mode) = (call.text(0)?, call.text(1)?, call.text(2)?, call.text(3)?);
     let last = call.values.len().checked_sub(1).filter(|last| *last >= 4);
     let Some(last) = last else {
-        return Err("it wants what to write as its last argument".to_owned());
+        return Err("missing content: expected it as the last argument".to_owned());
     };
     let (mut appends, mut ends) = (false, false);
     for at in 4..last {
@@ -52,21 +55,21 @@ fn write_to_file(call: &mut Call<'_, '_>) -> Outcome {
             match flag {
                 "append" => appends = true,
                 "newline" => ends = true,
-                odd => return Err(format!("\"{odd}\" is neither \"append\" nor \"newline\"")),
+                odd => return Err(format!("invalid flag \"{odd}\": expected \"append\" or \"newline\"")),
             }
         }
     }
     let mode = match mode {
         "" => 0o644,
         text => u32::from_str_radix(text, 8)
-            .map_err(|_| format!("\"{text}\" are no permissions such as \"0644\""))?,
+            .map_err(|_| format!("invalid permissions \"{text}\": expected an octal mode such as \"0644\""))?,
     };
     let content = call.bytes(last);
     let files = &mut call.functions.files;
     let known = files.iter().position(|file| file.path == path);
     let mut file = known.map(|at| files.remove(at)).filter(|_| appends).unwrap_or_default();
     if files.len() >= SIDE_FILES {
-        return Err(format!("it writes more than {SIDE_FILES} files"));
+        return Err(format!("cannot write more than {SIDE_FILES} files"));
     }
     (file.path, file.mode) = (path.to_owned(), mode);
     file.owner = (user.to_owned(), group.to_owned());

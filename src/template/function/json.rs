@@ -1,4 +1,5 @@
-//! ◆ JSON as Go reads and writes it: numbers are floats, keys are sorted, `<`, `>` and `&` are escaped.
+//! Go-compatible JSON: numbers are floats, keys are sorted, and `<`, `>` and `&` are escaped.
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -7,7 +8,7 @@ use serde_json::{Number, Value as Json};
 use super::check_length;
 use crate::go::{Key, List, Map, Type, Value, format_float, print};
 
-/// How JSON is written.
+/// Output options.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Style {
     escaped: bool,
@@ -15,19 +16,19 @@ pub(super) struct Style {
 }
 
 impl Style {
-    /// On one line, safe within HTML.
+    /// Compact and HTML-safe.
     pub(super) const ESCAPED: Self = Self { escaped: true, pretty: false };
-    /// On one line.
+    /// Compact, without HTML escaping.
     pub(super) const PLAIN: Self = Self { escaped: false, pretty: false };
 
-    /// On many lines.
+    /// Returns the indented variant of this style.
     #[must_use]
     pub(super) const fn pretty(self) -> Self {
         Self { pretty: true, ..self }
     }
 }
 
-/// The value of a text.
+/// Parses JSON, decoding every number as a float.
 pub(super) fn decode(text: &[u8]) -> Result<Value, String> {
     let json: Json = serde_json::from_slice(text).map_err(|error| {
         format!("invalid JSON on line {}, column {}", error.line(), error.column())
@@ -39,7 +40,7 @@ fn float(number: &Number) -> Value {
     Value::Float(number.as_f64().unwrap_or(f64::NAN))
 }
 
-/// A value whose type is known: whole numbers are whole.
+/// Converts JSON to a value, preserving integers.
 pub(crate) fn typed(json: Json) -> Result<Value, String> {
     value(json, |number| match (number.as_i64(), number.as_u64()) {
         (Some(whole), _) => Value::Int(whole),
@@ -69,17 +70,17 @@ fn value(json: Json, of_number: fn(&Number) -> Value) -> Result<Value, String> {
     })
 }
 
-/// A value as JSON.
+/// Serializes a value as JSON.
 pub(super) fn encode(value: &Value, style: Style) -> Result<String, String> {
     let mut writer = Writer { out: String::new(), style, depth: 0 };
     writer.value(value)?;
     Ok(writer.out)
 }
 
-/// A number the way JavaScript writes it.
+/// Formats a float as JavaScript does.
 pub(super) fn number(value: f64) -> Result<String, String> {
     if !value.is_finite() {
-        return Err("a number is infinite or none".to_owned());
+        return Err("unsupported value: infinity or NaN".to_owned());
     }
     let is_plain = value == 0.0 || (1e-6..1e21).contains(&value.abs());
     let text = format_float(value, if is_plain { 'f' } else { 'e' }, None);
@@ -106,7 +107,7 @@ impl Writer {
                 let text = print(std::slice::from_ref(value))?;
                 self.out.push_str(&String::from_utf8_lossy(&text));
             }
-            Value::Complex(..) => return Err("a complex number has no JSON".to_owned()),
+            Value::Complex(..) => return Err("unsupported type: complex128".to_owned()),
             Value::Text(text) => self.text(&String::from_utf8_lossy(text)),
             Value::List(list) => {
                 self.around('[', ']', list.iter(), Self::value)?;

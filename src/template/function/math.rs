@@ -1,4 +1,5 @@
-//! ◆ Sums and counts. The second argument is what the first is applied to: `subtract 1 5` is 4.
+//! Arithmetic and `loop`. The second argument is the left operand: `subtract 1 5` is 4.
+//! Pure: no I/O, clock or randomness.
 
 use super::{Call, Function, MAX_ITEMS, Outcome, fixed, open};
 use crate::go::Type::{self, Any};
@@ -32,7 +33,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open(&["loop"], &[], Any, count),
 ];
 
-/// A number of one of the kinds that are calculated with.
+/// A numeric operand.
 #[derive(Clone, Copy)]
 enum Number {
     Whole(i64),
@@ -48,12 +49,12 @@ impl Number {
             Value::Float(value) => Ok(Self::Float(*value)),
             _ => match value.whole() {
                 Some(value) => Ok(Self::Whole(value)),
-                None => Err(format!("cannot calculate with a {}", value.type_of())),
+                None => Err(format!("expected a number, got {}", value.type_of())),
             },
         }
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "as Go converts it")]
+    #[expect(clippy::cast_precision_loss, reason = "matches Go's conversion")]
     fn float(self) -> f64 {
         match self {
             Self::Whole(value) => value as f64,
@@ -71,7 +72,7 @@ impl Number {
     }
 }
 
-/// The second argument and the first, in the kind that both fit.
+/// Applies an operator to the second and first arguments, converted to a common type.
 fn calculate(
     call: &Call<'_, '_>,
     whole: fn(i64, i64) -> Option<i64>,
@@ -86,22 +87,22 @@ fn calculate(
         (Number::Unsigned(a), Number::Whole(b)) => whole(a.cast_signed(), b).map(Number::Whole),
         (a, b) => float(a.float(), b.float()).map(Number::Float),
     };
-    let result = result.ok_or("integer divide by zero, or a remainder of fractions")?;
+    let result = result.ok_or("integer divide by zero, or modulo of floats")?;
     Ok(result.value())
 }
 
-/// One of the two arguments; the first if neither is ahead.
+/// Returns the second argument if it wins the comparison, otherwise the first.
 fn choose(call: &Call<'_, '_>, is_ahead: fn(f64, f64) -> bool) -> Outcome {
     let (a, b) = (Number::of(call.value(1))?, Number::of(call.value(0))?);
     Ok(if is_ahead(a.float(), b.float()) { a } else { b }.value())
 }
 
-/// `loop 3` and `loop 2 5`: the numbers from the first to before the last.
+/// `loop 3` and `loop 2 5`: a half-open range of integers.
 fn count(call: &mut Call<'_, '_>) -> Outcome {
     let bound = |value: &Value| match value {
         Value::Text(text) => {
             let number = std::str::from_utf8(text).ok().and_then(|text| parse_int(text, 10));
-            number.ok_or_else(|| "its argument is not a whole number".to_owned())
+            number.ok_or_else(|| "argument is not an integer".to_owned())
         }
         _ => value.whole().ok_or_else(|| format!("bad argument type: {}", value.type_of())),
     };
@@ -111,7 +112,7 @@ fn count(call: &mut Call<'_, '_>) -> Outcome {
         _ => return Err(format!("expected 1 or 2 arguments, but got {}", call.values.len())),
     };
     if to.saturating_sub(from) > MAX_ITEMS {
-        return Err(format!("it cannot count more than {MAX_ITEMS}"));
+        return Err(format!("range has more than {MAX_ITEMS} elements"));
     }
     Ok(Value::List(List::flat(&Type::Int64, (from..to).map(Value::Int64).collect())))
 }

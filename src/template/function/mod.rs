@@ -1,7 +1,9 @@
-//! ◆ What templates may call beside the language's own functions, one file per subject.
+//! The template functions beyond Go's built-ins, one file per topic.
 //!
-//! The value that a function works on comes last, so that it can be piped into it. An error names what was looked up and
-//! repeats no other value: values may be secrets.
+//! The operand is the last argument, so that it can be piped in. Error messages may name a lookup
+//! key but never include other values, which may be secret.
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod collection;
 mod consul_vault;
@@ -33,13 +35,13 @@ use super::dependency::{Dependency, Reads, Standing};
 use super::go::{Fuel, Library, Map, Signature, Type, Value};
 use super::{Settings, SideFile};
 
-/// Most items of a list that a function counts out.
+/// Maximum length of a generated list.
 const MAX_ITEMS: i64 = 1_000_000;
 
 type Outcome = Result<Value, String>;
 type Run = fn(&mut Call<'_, '_>) -> Outcome;
 
-/// A function with all the names that it goes by.
+/// A template function with its aliases.
 struct Function {
     names: &'static [&'static str],
     signature: Signature,
@@ -84,19 +86,19 @@ fn find(name: &str) -> Option<&'static Function> {
     tables.iter().copied().flatten().find(|function| function.names.contains(&name))
 }
 
-/// The functions for one rendering, with what they read and keep.
+/// The function library for one render, with its dependencies and scratch state.
 pub(crate) struct Functions<'k> {
     settings: &'k Settings,
     known: &'k dyn Known,
     pub reads: Reads,
-    /// What it writes beside its own output.
+    /// Files written by `writeToFile`.
     pub files: Vec<SideFile>,
     scratch: Map,
-    /// How often something random was made.
+    /// Number of random blocks generated so far.
     draws: u64,
-    /// Expressions that were read.
+    /// Cache of compiled regular expressions.
     patterns: BTreeMap<String, Regex>,
-    /// Whether the time was asked for.
+    /// Whether the current time was read.
     pub is_dated: bool,
 }
 
@@ -115,18 +117,18 @@ impl<'k> Functions<'k> {
         }
     }
 
-    /// The time of the rendering.
+    /// Returns the render time and marks the output as time-dependent.
     fn now(&mut self) -> Timestamp {
         self.is_dated = true;
         self.settings.now
     }
 
-    /// Whether the settings refuse a function.
+    /// Whether the function is disabled.
     pub(crate) fn is_denied(&self, name: &str) -> bool {
         self.settings.denied.iter().any(|pattern| glob::fits(pattern, name))
     }
 
-    /// Notes what was read, and gives it if it is known.
+    /// Records a dependency and returns its value if it is available.
     fn read<T>(&mut self, dependency: Dependency, answer: Answer<T>) -> Result<Option<T>, String> {
         let (standing, given) = match answer {
             Answer::Known(value) => (Standing::Known, Ok(Some(value))),
@@ -137,7 +139,7 @@ impl<'k> Functions<'k> {
         given
     }
 
-    /// Bytes that nobody can guess who does not know the seed.
+    /// Returns the next pseudorandom block, which is unpredictable without the seed.
     fn random(&mut self) -> [u8; 32] {
         self.draws += 1;
         let mut hash = Sha256::new_with_prefix(self.settings.seed);
@@ -155,12 +157,12 @@ impl Library for Functions<'_> {
         if self.is_denied(name) {
             return Err("function is disabled".to_owned());
         }
-        let function = find(name).ok_or("there is no such function")?;
+        let function = find(name).ok_or("function is not defined")?;
         (function.run)(&mut Call { values, functions: self, fuel })
     }
 }
 
-/// A call on its way. Its arguments are as the function's signature says.
+/// A function call in progress. The arguments have been checked against the signature.
 struct Call<'a, 'k> {
     values: &'a [Value],
     functions: &'a mut Functions<'k>,
@@ -172,7 +174,7 @@ impl<'a> Call<'a, '_> {
         self.values.get(at).unwrap_or(&Value::Nil)
     }
 
-    /// The arguments from one on.
+    /// Returns the arguments from index `from` on.
     fn rest(&self, from: usize) -> &'a [Value] {
         self.values.get(from..).unwrap_or_default()
     }
@@ -185,7 +187,7 @@ impl<'a> Call<'a, '_> {
     }
 
     fn text(&self, at: usize) -> Result<&'a str, String> {
-        std::str::from_utf8(self.bytes(at)).map_err(|_| "its argument is not UTF-8 text".to_owned())
+        std::str::from_utf8(self.bytes(at)).map_err(|_| "argument is not valid UTF-8".to_owned())
     }
 
     fn whole(&self, at: usize) -> i64 {
@@ -202,29 +204,29 @@ impl<'a> Call<'a, '_> {
     fn map(&self, at: usize) -> Result<&'a Map, String> {
         match self.value(at) {
             Value::Map(map) => Ok(map),
-            _ => Err("its argument is no map".to_owned()),
+            _ => Err("argument is not a map".to_owned()),
         }
     }
 }
 
-/// Text that a function made.
+/// Wraps a function's string result, enforcing the length limit.
 fn made(text: impl AsRef<[u8]>) -> Outcome {
     check_length(text.as_ref().len())?;
     Ok(Value::text(text))
 }
 
 fn check_length(length: usize) -> Result<(), String> {
-    if length > super::go::MAX_TEXT { Err("the text is too long".to_owned()) } else { Ok(()) }
+    if length > super::go::MAX_TEXT { Err("string is too long".to_owned()) } else { Ok(()) }
 }
 
-/// Pieces of a text, unless there are more than a list may have.
+/// Collects `pieces`, failing if there are more than `MAX_ITEMS`.
 fn few<'a>(pieces: impl Iterator<Item = &'a str>) -> Result<Vec<&'a str>, String> {
     let most = usize::try_from(MAX_ITEMS).unwrap_or(usize::MAX);
     let found: Vec<&str> = pieces.take(most.saturating_add(1)).collect();
-    if found.len() > most { Err(format!("it has more than {MAX_ITEMS} pieces")) } else { Ok(found) }
+    if found.len() > most { Err(format!("result has more than {MAX_ITEMS} elements")) } else { Ok(found) }
 }
 
-/// Texts with something between them.
+/// Joins `texts` with a separator, enforcing the length limit.
 fn joined(texts: &[impl AsRef<[u8]>], between: &[u8]) -> Outcome {
     let length: usize = texts.iter().map(|text| text.as_ref().len() + between.len()).sum();
     check_length(length)?;

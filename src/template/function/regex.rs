@@ -1,4 +1,5 @@
-//! ◆ Regular expressions, with Go's meaning of `\d`, `\w`, `\s` and `\b`: ASCII only.
+//! Regular expressions. As in Go, `\d`, `\w`, `\s` and `\b` match ASCII only.
+//! Pure: no I/O, clock or randomness.
 
 use regex::{Regex, RegexBuilder};
 
@@ -6,7 +7,7 @@ use super::{Call, Function, Outcome, fixed, made};
 use crate::go::Type::Text;
 use crate::go::Value;
 
-/// Largest expression in memory, in bytes.
+/// Maximum size of a compiled expression, in bytes.
 const MAX_SIZE: usize = 2 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -19,17 +20,17 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Steps that it costs to read an expression for the first time.
+/// Fuel cost of compiling an expression.
 const READING: usize = 10_000;
-/// So many are remembered.
+/// Maximum number of cached expressions.
 const REMEMBERED: usize = 64;
 
-/// The expression that the first argument is. It is paid for with the text that it will be looked for in.
+/// Compiles the first argument, charging fuel in proportion to the pattern and input lengths.
 pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Regex, String> {
     let pattern = call.text(0)?;
     let text: usize = (1..call.values.len()).map(|at| call.bytes(at).len()).sum();
     call.fuel.spend(200 + pattern.len().saturating_mul(text) / 256)?;
-    // Templates ask the same of each item of a list.
+    // Templates often apply the same pattern to every item of a list.
     if let Some(known) = call.functions.patterns.get(pattern) {
         return Ok(known.clone());
     }
@@ -41,23 +42,23 @@ pub(super) fn compile(call: &mut Call<'_, '_>) -> Result<Regex, String> {
     Ok(read)
 }
 
-/// An expression of Go's.
+/// Compiles a pattern in Go's syntax.
 pub(super) fn read(pattern: &str) -> Result<Regex, String> {
     RegexBuilder::new(&translate(pattern)?).size_limit(MAX_SIZE).build().map_err(|error| {
         let why = error.to_string();
-        format!("error parsing regexp: {}", why.lines().last().unwrap_or("it is wrong"))
+        format!("error parsing regexp: {}", why.lines().last().unwrap_or("invalid pattern"))
     })
 }
 
-/// Every match replaced; `$1` and `${name}` stand for groups.
+/// Replaces every match. `$1` and `${name}` refer to capture groups.
 pub(super) fn replace(pattern: &Regex, text: &str, with: &str) -> Outcome {
-    // Long replacements of many matches are refused before they are made.
+    // Reject an oversized result before building it.
     let matches = if with.len() > 16 { pattern.find_iter(text).count() } else { 1 };
     super::check_length(matches.saturating_mul(with.len()))?;
     made(pattern.replace_all(text, with).as_bytes())
 }
 
-/// A pattern of Go's as this library reads it.
+/// Translates a pattern from Go's syntax to that of the `regex` crate.
 fn translate(pattern: &str) -> Result<String, String> {
     let mut out = String::with_capacity(pattern.len());
     let mut chars = pattern.chars().peekable();
@@ -80,7 +81,7 @@ fn translate(pattern: &str) -> Result<String, String> {
                 in_class = true;
                 out.push(c);
                 out.extend(chars.next_if_eq(&'^'));
-                // A bracket that comes first stands for itself.
+                // A leading `]` is a literal.
                 if chars.next_if_eq(&']').is_some() {
                     out.push_str("\\]");
                 }

@@ -1,4 +1,4 @@
-//! ◆ `scratch`: values that a template keeps for its later parts.
+//! `scratch`: a key-value store that lasts for one render. Pure: no I/O, clock or randomness.
 
 use super::{Function, Outcome, fixed};
 use crate::go::{Key, List, Map, Object, Type, Value};
@@ -14,7 +14,7 @@ impl Object for Scratch {
         "*template.Scratch"
     }
 
-    /// It holds everything, so nothing can hold it.
+    /// Reports the maximum nesting height, so that the scratch pad cannot be stored inside itself.
     fn height(&self) -> u8 {
         u8::MAX - 1
     }
@@ -40,7 +40,7 @@ impl Object for Scratch {
                 List::new(&Type::Any, values).map(Value::List)
             }
             ("Key" | "Get" | "Set" | "SetX" | "MapSet" | "MapSetX" | "MapValues", _) => {
-                Err(format!("wrong number of args for {name}, or a key that is no text"))
+                Err(format!("wrong number of args for {name}, or the key is not a string"))
             }
             _ => return None,
         })
@@ -48,11 +48,11 @@ impl Object for Scratch {
 }
 
 impl Scratch {
-    /// The map under a key, which is made if there is nothing.
+    /// Returns the map under `key`, creating it if needed.
     fn map(&self, key: &[u8]) -> Result<Map, String> {
         match self.0.get(&Key::text(key)) {
             Some(Value::Map(map)) => Ok(map),
-            Some(_) => Err("what it has under that key is not a map".to_owned()),
+            Some(_) => Err("the value under this key is not a map".to_owned()),
             None => {
                 let map = Map::new(&Type::Text, &Type::Any);
                 self.0.set(Key::text(key), Value::Map(map.clone()))?;
@@ -62,13 +62,13 @@ impl Scratch {
     }
 }
 
-/// Sets a value, and writes nothing into the template.
+/// Sets a value and returns an empty string, so that nothing is output.
 fn set(map: &Map, key: &[u8], value: &Value) -> Outcome {
     map.set(Key::text(key), value.clone())?;
     Ok(Value::text(""))
 }
 
-/// Sets a value where there is none.
+/// Sets a value unless the key exists.
 fn set_new(map: &Map, key: &[u8], value: &Value) -> Outcome {
     if map.get(&Key::text(key)).is_some() { Ok(Value::text("")) } else { set(map, key, value) }
 }

@@ -1,4 +1,4 @@
-//! ◆ Nomad's services.
+//! `nomadService` and `nomadServices`. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         [Value::Text(_)] => instances(call, 0, None),
         [_] => Err("expected string for <service> argument".to_owned()),
         [count, Value::Text(key), Value::Text(_)] => match count.whole() {
-            Some(_) if key.is_empty() => Err("its <key> is empty".to_owned()),
+            Some(_) if key.is_empty() => Err("<key> argument is empty".to_owned()),
             Some(count) => instances(call, 2, Some((usize::try_from(count).unwrap_or(0), key))),
             None => Err("expected integer for <count> argument".to_owned()),
         },
@@ -31,7 +31,7 @@ fn is_word(text: &str, others: &str) -> bool {
     !text.is_empty() && text.chars().all(is_allowed)
 }
 
-/// `tag.name@region`
+/// A parsed `tag.name@region` query.
 struct Query<'a> {
     tag: Option<&'a str>,
     name: &'a str,
@@ -53,7 +53,7 @@ fn parse(query: &str) -> Option<Query<'_>> {
     is_right.then_some(Query { tag, name, region })
 }
 
-/// The instances of a service, or as many of them as are chosen for a key.
+/// Returns the instances of a service, optionally limited to a rendezvous-hashed selection.
 fn instances(call: &mut Call<'_, '_>, at: usize, choice: Option<(usize, &[u8])>) -> Outcome {
     let query = call.text(at)?;
     let Query { tag, name, region } =
@@ -73,7 +73,7 @@ fn instances(call: &mut Call<'_, '_>, at: usize, choice: Option<(usize, &[u8])>)
     Ok(Value::List(List::new(&Type::Object("*dependency.NomadService"), objects.collect())?))
 }
 
-/// `nomadServices` and `nomadServices "@region"`
+/// Implements `nomadServices` and `nomadServices "@region"`.
 fn names(call: &mut Call<'_, '_>) -> Outcome {
     let region = match call.values {
         [] => None,
@@ -94,7 +94,7 @@ fn names(call: &mut Call<'_, '_>) -> Outcome {
     )?))
 }
 
-/// A field of an object that has no methods.
+/// Looks up a field of an object that has no methods.
 pub(super) fn field(object: &dyn Object, name: &str, arguments: &[Value]) -> Option<Outcome> {
     let (_, value) = object.fields().into_iter().find(|(known, _)| *known == name)?;
     Some(if arguments.is_empty() {
@@ -128,7 +128,7 @@ impl Object for ServiceRegistration {
     }
 }
 
-/// A service of which there are instances, with the tags of all of them.
+/// A service name with the tags of all its instances.
 #[derive(Debug)]
 struct Named {
     name: String,

@@ -1,5 +1,6 @@
-//! ◆ `sockaddr`: the machine's addresses, found by a small template of their own:
-//! `{{sockaddr "GetAllInterfaces | include \"name\" \"^wg0$\" | attr \"address\""}}`.
+//! `sockaddr`: selects host addresses with a nested go-sockaddr template, such as `{{sockaddr
+//! "GetAllInterfaces | include \"name\" \"^wg0$\" | attr \"address\""}}`.
+//! Pure: no I/O, clock or randomness.
 
 use std::net::IpAddr;
 
@@ -13,9 +14,9 @@ use crate::go::{
 
 const ADDRESSES: Type = Type::List(&Type::Object("sockaddr.IfAddr"));
 
-/// What a search may cost. Whoever asks pays for all of it.
+/// Fuel limit of the nested template. The calling template is charged the full amount.
 const STEPS: usize = 100_000;
-/// What a pattern costs of it.
+/// Fuel cost of compiling a pattern.
 const PATTERN: usize = 10_000;
 
 pub(super) const FUNCTIONS: &[Function] = &[open(&["sockaddr"], &[], Text, |call| {
@@ -27,7 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[open(&["sockaddr"], &[], Text, |call
     made(find("sockaddr", &text, known).map_err(|error| error.message)?)
 })];
 
-/// What a template writes that may ask for `known` addresses and nothing else.
+/// Executes a template that has only the go-sockaddr functions, over the given addresses.
 pub(crate) fn find(
     name: &str,
     text: &str,
@@ -40,7 +41,7 @@ pub(crate) fn find(
     template.execute(Value::Absent, &mut finder, options)
 }
 
-/// What a template for addresses may call.
+/// The go-sockaddr function library.
 struct Finder {
     known: Vec<InterfaceAddress>,
 }
@@ -102,13 +103,14 @@ impl Library for Finder {
         if matches!(name, "include" | "exclude") {
             fuel.spend(PATTERN)?;
         }
-        let (.., find) = FINDERS.iter().find(|(known, ..)| *known == name).ok_or("no function")?;
+        let (.., find) = FINDERS.iter().find(|(known, ..)| *known == name).ok_or("function is not defined")?;
         find(self, values)
     }
 }
 
 impl Finder {
-    /// The addresses that are wanted, those of large networks first.
+    /// Returns the matching addresses: default-route interfaces first, then IPv4, then larger
+    /// networks.
     fn found(&self, wanted: impl Fn(&InterfaceAddress) -> bool) -> Vec<InterfaceAddress> {
         let mut found: Vec<_> = self.known.iter().filter(|one| wanted(one)).cloned().collect();
         found.sort_by_key(|one| (!one.is_default, one.address.is_ipv6(), one.prefix));
@@ -148,7 +150,7 @@ fn list(items: Vec<Value>) -> Outcome {
     Ok(Value::List(List::new(&Type::Object("sockaddr.IfAddr"), items)?))
 }
 
-/// Whether others can reach the address.
+/// Whether the address is routable from other hosts.
 fn is_forwardable(one: &InterfaceAddress) -> bool {
     let is_local = match one.address {
         IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast() || ip.is_documentation(),
@@ -162,7 +164,7 @@ fn is_forwardable(one: &InterfaceAddress) -> bool {
 
 fn is_private(one: &InterfaceAddress) -> bool {
     let is_private = match one.address {
-        // 100.64.0.0/10 is shared among the customers of a carrier.
+        // 100.64.0.0/10 is the carrier-grade NAT range.
         IpAddr::V4(ip) => ip.is_private() || ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64,
         IpAddr::V6(ip) => ip.is_unique_local(),
     };
@@ -173,7 +175,7 @@ fn is_public(one: &InterfaceAddress) -> bool {
     is_forwardable(one) && !is_private(one)
 }
 
-/// What an address is asked about, in an order that sorts it.
+/// A sortable attribute of an address.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Attribute {
     Number(u128),
@@ -183,7 +185,7 @@ enum Attribute {
 
 impl Attribute {
     fn of(one: &Value, name: &str) -> Result<Self, String> {
-        let address: &InterfaceAddress = one.downcast().ok_or("it is no address")?;
+        let address: &InterfaceAddress = one.downcast().ok_or("argument is not an address")?;
         Ok(match name {
             "name" => Self::Text(address.interface.clone()),
             "address" => Self::Address(address.address),
@@ -195,7 +197,7 @@ impl Attribute {
                 let free = bits - u32::from(address.prefix).min(bits);
                 Self::Number(1u128.checked_shl(free).unwrap_or(u128::MAX))
             }
-            _ => return Err(format!("addresses have no {name:?}")),
+            _ => return Err(format!("unknown address attribute {name:?}")),
         })
     }
 
@@ -208,7 +210,8 @@ impl Attribute {
     }
 }
 
-/// `include "name" "^eth"`: patterns, except for types and flags, which are words.
+/// Implements `include` and `exclude`. The selector is a regular expression, except for `type` and
+/// `flags`, which take keywords.
 fn filter(values: &[Value], keeps: bool) -> Outcome {
     const FLAGS: [&str; 5] = ["up", "loopback", "broadcast", "multicast", "pointToPoint"];
     let (name, wanted) = (text(&values[0]), text(&values[1]));
@@ -217,7 +220,7 @@ fn filter(values: &[Value], keeps: bool) -> Outcome {
     if name == "flags"
         && let Some(odd) = wanted.split('|').find(|flag| !FLAGS.contains(flag))
     {
-        return Err(format!("there is no flag {odd:?}"));
+        return Err(format!("unknown flag {odd:?}"));
     }
     let mut kept = Vec::new();
     for one in items(&values[2]) {
@@ -231,7 +234,7 @@ fn filter(values: &[Value], keeps: bool) -> Outcome {
     list(kept)
 }
 
-/// `sort "type,-size"`
+/// Implements `sort "type,-size"`.
 fn sort(keys: &str, addresses: &[Value]) -> Outcome {
     let mut sorted = addresses.to_vec();
     for key in keys.split(',').rev() {

@@ -1,4 +1,5 @@
-//! ◆ `spew_…`: values with their types, for those who look for a mistake in a template.
+//! The `spew_*` functions, which print values with their types for debugging.
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -22,11 +23,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         while let Some((before, after)) = rest.split_once('%') {
             out.push_str(before);
             let flags = after.len() - after.trim_start_matches(['#', '+']).len();
-            let verb = after[flags..].chars().next().ok_or("its format ends within a verb")?;
+            let verb = after[flags..].chars().next().ok_or("format string ends inside a verb")?;
             rest = &after[flags + verb.len_utf8()..];
             match (verb, values.next()) {
                 ('%', _) => out.push('%'),
-                (_, None) => return Err("its format asks for more values".to_owned()),
+                (_, None) => return Err("not enough arguments for the format string".to_owned()),
                 (_, Some(value)) if after[..flags].contains('#') => typed(value, &mut out)?,
                 (_, Some(value)) => plain(value, &mut out)?,
             }
@@ -41,7 +42,7 @@ fn plain(value: &Value, out: &mut String) -> Result<(), String> {
     check_length(out.len())
 }
 
-/// A value on one line with the types of what is in it.
+/// Prints a value on one line, with type annotations.
 fn typed(value: &Value, out: &mut String) -> Result<(), String> {
     check_length(out.len())?;
     if !value.is_nil() {
@@ -73,7 +74,7 @@ fn typed(value: &Value, out: &mut String) -> Result<(), String> {
     }
 }
 
-/// A value on many lines with types and lengths.
+/// Prints a value on multiple lines, with types and lengths.
 fn dump(value: &Value, depth: usize, out: &mut String) -> Result<(), String> {
     check_length(out.len())?;
     let type_of = value.type_of();

@@ -1,4 +1,4 @@
-//! ◆ Letters, spaces, and pieces of text.
+//! String functions: case, trimming, splitting and joining. Pure: no I/O, clock or randomness.
 
 use unicode_segmentation::UnicodeSegmentation as _;
 
@@ -32,7 +32,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     fixed(&["indent"], &[Int, Text], indent),
 ];
 
-/// Upper case where one letter has one; Go leaves the others as they are.
+/// Converts to upper case like Go, which leaves characters with a multi-character mapping
+/// unchanged.
 pub(super) fn upper(text: &str) -> String {
     let letter = |c: char| {
         let mut upper = c.to_uppercase();
@@ -41,7 +42,7 @@ pub(super) fn upper(text: &str) -> String {
     text.chars().map(letter).collect()
 }
 
-/// The first letter of each word in upper case.
+/// Capitalizes the first letter of each word.
 fn title(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for word in text.split_word_bounds() {
@@ -55,14 +56,14 @@ fn title(text: &str) -> String {
     out
 }
 
-/// Every `from` replaced.
+/// Replaces every occurrence of `from`, enforcing the length limit.
 pub(super) fn replace(text: &str, from: &str, to: &str) -> Result<String, String> {
     let found = if from.is_empty() { text.chars().count() + 1 } else { text.matches(from).count() };
     check_length(text.len().saturating_add(found.saturating_mul(to.len())))?;
     Ok(text.replace(from, to))
 }
 
-/// The pieces between separators; the characters if there is none.
+/// Splits at `separator`, or into characters if it is empty.
 pub(super) fn pieces<'a>(text: &'a str, separator: &str) -> Result<Vec<&'a str>, String> {
     if separator.is_empty() {
         return few(text.split_inclusive(|_| true));
@@ -70,13 +71,13 @@ pub(super) fn pieces<'a>(text: &'a str, separator: &str) -> Result<Vec<&'a str>,
     few(text.split(separator))
 }
 
-/// The pieces of a text without the space around it. One of nothing but space has none.
+/// Trims and splits `text`. A blank string yields no parts.
 fn parts<'a>(text: &'a str, separator: &str) -> Result<Vec<&'a str>, String> {
     let text = text.trim();
     if text.is_empty() { Ok(Vec::new()) } else { pieces(text, separator) }
 }
 
-/// `a=1,b=2`, without the pieces that have no value.
+/// Parses `a=1,b=2`, skipping parts without a value.
 fn split_to_map(call: &mut Call<'_, '_>) -> Outcome {
     let map = Map::new(&Text, &Text);
     for part in parts(call.text(2)?, call.text(0)?)? {
@@ -95,7 +96,7 @@ fn join(call: &mut Call<'_, '_>) -> Outcome {
     joined(&texts.collect::<Vec<_>>(), call.bytes(0))
 }
 
-/// Spaces before each line that is not empty.
+/// Indents every non-empty line.
 fn indent(call: &mut Call<'_, '_>) -> Outcome {
     let text = call.text(1)?;
     let Ok(width) = usize::try_from(call.whole(0)) else {

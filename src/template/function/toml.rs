@@ -1,11 +1,11 @@
-//! ◆ Values as TOML.
+//! TOML output for `toTOML`. Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
 use super::check_length;
 use crate::go::{Key, Map, Type, Value, format_float, print};
 
-/// A value as TOML: a map as a document, anything else as it would stand behind a key.
+/// Encodes a map as a document, and any other value inline.
 pub(super) fn encode(value: &Value) -> Result<String, String> {
     let mut out = String::new();
     match value {
@@ -15,7 +15,7 @@ pub(super) fn encode(value: &Value) -> Result<String, String> {
     Ok(out.trim().to_owned())
 }
 
-/// Whether a value has a heading of its own.
+/// Whether the value is written as a table or an array of tables.
 fn is_table(value: &Value) -> bool {
     match value {
         Value::Map(_) => true,
@@ -121,7 +121,7 @@ fn inline(value: &Value, out: &mut String) -> Result<(), String> {
             out.push_str(&String::from_utf8_lossy(&print(std::slice::from_ref(value))?));
         }
         Value::Absent | Value::Nil | Value::Complex(..) => {
-            return Err("cannot encode what is nothing".to_owned());
+            return Err("cannot encode a nil or complex value".to_owned());
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! ◆ Nomad's variables, and what a template can ask of one.
+//! The `nomadVar*` functions and the objects that they return. Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
@@ -27,7 +27,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     open(&["nomadVarListSafe"], &[], Any, |call| list(call, Standing::Awaited)),
 ];
 
-/// `path@namespace.region`
+/// Parses the first argument as `path@namespace.region`.
 fn place(call: &Call<'_, '_>, what: &str) -> Result<Place, String> {
     let query = call.text(0)?;
     let settings = call.functions.settings;
@@ -47,7 +47,8 @@ fn place(call: &Call<'_, '_>, what: &str) -> Result<Place, String> {
     })
 }
 
-/// The variable that the argument names. `absence` is how it stands with one that does not exist.
+/// Reads the variable named by the argument. A missing variable is recorded with `if_missing` as
+/// its status.
 fn read(call: &mut Call<'_, '_>, absence: Standing) -> Result<Option<Variable>, String> {
     let place = place(call, "nomad.var.get")?;
     let place = Place { path: place.path.trim_end_matches('/').to_owned(), ..place };
@@ -62,10 +63,10 @@ fn read(call: &mut Call<'_, '_>, absence: Standing) -> Result<Option<Variable>, 
     Ok(call.functions.read(Dependency::Variable(place), answer)?.flatten())
 }
 
-/// The variables below a prefix. `emptiness` is how it stands with none at all.
+/// Lists the variables under a prefix. An empty result is recorded with `if_empty` as its status.
 fn list(call: &mut Call<'_, '_>, emptiness: Standing) -> Outcome {
     if call.values.len() > 1 {
-        return Err("it takes either a single \"prefix\" or nothing".to_owned());
+        return Err("expected at most one argument, the path prefix".to_owned());
     }
     let place = place(call, "nomad.var.list")?;
     let answer = call.functions.known.variables(&place);
@@ -78,7 +79,8 @@ fn list(call: &mut Call<'_, '_>, emptiness: Standing) -> Outcome {
     Ok(Value::List(List::new(&Type::Object("*dependency.NomadVarMeta"), found)?))
 }
 
-/// The items of a variable: a map with methods. Without a variable it is empty, and its methods give nothing.
+/// Returns a variable's items as a map with methods. For a missing variable the map is empty and
+/// the methods return empty values.
 fn items(variable: Option<&Rc<Variable>>) -> Outcome {
     let item = |key: &str, text: &str| {
         let (key, text, variable) = (key.to_owned(), text.to_owned(), variable.cloned());
@@ -128,7 +130,7 @@ fn metadata(variable: Option<&Rc<Variable>>) -> Value {
     variable.map_or(Value::Nil, |variable| Value::object(variable.metadata.clone()))
 }
 
-/// One item, which is written as its text.
+/// One item, which prints as its value.
 #[derive(Debug)]
 struct Item {
     key: String,
@@ -163,7 +165,7 @@ impl Object for Item {
     }
 }
 
-/// A key and its text.
+/// A key-value pair.
 #[derive(Debug)]
 struct Tuple(String, String);
 

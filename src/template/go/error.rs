@@ -1,33 +1,34 @@
-//! ◆ What is wrong with a template, and where.
+//! Template errors with source locations. Pure: no I/O, clock or randomness.
 
 use std::fmt;
 
-/// How many characters of the template an error repeats.
+/// Maximum length of an error's source excerpt, in characters.
 const MAX_EXCERPT: usize = 120;
 
-/// When it went wrong.
+/// The phase in which an error occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// The text is no template.
+    /// A syntax error.
     Parse,
-    /// The template cannot be run with what it was given.
+    /// A runtime error.
     Execute,
 }
 
-/// An error with its place. It repeats the template and the names of what was looked up, never another value.
+/// An error with its source location. It quotes the template and lookup keys, but never other
+/// values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TemplateError {
-    /// When it went wrong.
+    /// The phase in which the error occurred.
     pub stage: Stage,
-    /// The template's name, as it was given.
+    /// Name of the template.
     pub template: String,
-    /// Line, from one.
+    /// One-based line number.
     pub line: usize,
-    /// Column in characters, from one.
+    /// One-based column, in characters.
     pub column: usize,
-    /// The piece of the template that was at work.
+    /// Source of the expression that failed.
     pub excerpt: String,
-    /// What is wrong.
+    /// Description of the error.
     pub message: String,
 }
 
@@ -43,7 +44,7 @@ impl fmt::Display for TemplateError {
 
 impl std::error::Error for TemplateError {}
 
-/// A stretch of the template's text, in bytes.
+/// A byte range of the template's source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub start: usize,
@@ -51,7 +52,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// The error of this stretch of `source`.
+    /// Creates an error located at this span of `source`.
     pub(super) fn error(
         self,
         stage: Stage,

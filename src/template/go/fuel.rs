@@ -1,38 +1,38 @@
-//! ◆ What a run may cost.
+//! Resource limits of template execution. Pure: no I/O, clock or randomness.
 
-/// Longest text that a function may make, in bytes.
+/// Maximum length of a string that a function may produce, in bytes.
 pub const MAX_TEXT: usize = 16 << 20;
 
-/// What a template may cost.
+/// Resource limits of one execution.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Steps until the run is ended as endless.
+    /// Maximum number of evaluation steps.
     pub steps: u64,
-    /// Longest output in bytes.
+    /// Maximum output size in bytes.
     pub output: usize,
 }
 
 impl Default for Limits {
-    /// About a second of work, and as much output as any one text may have.
+    /// About one second of work, and [`MAX_TEXT`] bytes of output.
     fn default() -> Self {
         Self { steps: 5_000_000, output: MAX_TEXT }
     }
 }
 
-/// The steps that a run may still take. Whatever walks over values or makes text pays for it.
+/// The remaining step budget. Every operation that traverses values or produces text is charged.
 #[derive(Debug)]
 pub struct Fuel(u64);
 
 impl Fuel {
-    /// Enough for this many steps.
+    /// Creates a budget of `steps` steps.
     pub fn new(steps: u64) -> Self {
         Self(steps)
     }
 
-    /// Takes steps away, or says that none are left.
+    /// Charges `steps`, or fails if the budget is exhausted.
     pub fn spend(&mut self, steps: usize) -> Result<(), String> {
         let left = self.0.checked_sub(steps as u64);
         self.0 = left.unwrap_or(0);
-        left.map(|_| ()).ok_or_else(|| "the template takes too long".to_owned())
+        left.map(|_| ()).ok_or_else(|| "template takes too long: step limit exceeded".to_owned())
     }
 }

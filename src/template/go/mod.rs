@@ -1,16 +1,19 @@
-//! ◆ The language of Go's `text/template`, without any function of Nomad's.
+//! An implementation of Go's `text/template`, without Nomad's functions.
 //!
 //! ```text
 //! text ──parse──▶ Template ──exec, over a Library──▶ bytes
 //! ```
 //!
-//! - `parse`: tokens, the tree, and what is wrong with a text before it runs.
-//! - `exec`: runs a tree. Functions beyond the language's own come from a [`Library`].
-//! - `value`: Go's kinds of values as far as a template can tell them apart; text is bytes.
-//! - `print`: `fmt`'s verbs, so that `printf` and plain `{{.}}` write what Go writes.
+//! - `parse`: the lexer, the syntax tree and syntax errors.
+//! - `exec`: evaluates a tree. Functions other than the built-ins come from a [`Library`].
+//! - `value`: Go's value types, as far as a template can distinguish them. Strings are bytes.
+//! - `print`: the verbs of `fmt`, so that `printf` and `{{.}}` produce Go's output.
 //!
-//! A text cannot make it panic, overflow the stack, run for ever or eat the machine: nesting, steps and sizes are bounded.
-//! An error repeats the template and the names of what was looked up, never another value: values may be secrets.
+//! Nesting, steps and sizes are bounded, so no template can cause a panic, a stack overflow, an
+//! endless loop or unbounded memory use. Errors quote the template and lookup keys but never other
+//! values, which may be secret.
+//!
+//! Pure: no I/O, clock or randomness.
 
 mod builtin;
 mod error;
@@ -29,25 +32,25 @@ pub use parse::Template;
 pub use print::{print, quote};
 pub use value::{Key, List, Map, Object, Text, Type, Value, same};
 
-/// What a field gives that a map does not have.
+/// Result of looking up a missing map key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MissingKey {
     /// No value, printed as `<no value>`.
     #[default]
     Absent,
-    /// What is zero in a map of that type: an empty text among texts.
+    /// The zero value of the map's element type.
     Zero,
     /// An error.
     Error,
 }
 
-/// How a template is run.
+/// Execution options.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
-    /// What a missing key gives.
+    /// Behaviour for a missing map key.
     pub missing_key: MissingKey,
     /// Whether `executeTemplate` may be called.
     pub execute_template: bool,
-    /// What the run may cost.
+    /// Resource limits.
     pub limits: Limits,
 }

@@ -1,6 +1,6 @@
-//! ◆ Numbers as Go reads and writes them.
+//! Go-compatible number parsing and formatting. Pure: no I/O, clock or randomness.
 
-/// Whether underscores stand only between digits, or after the sign of a base.
+/// Whether underscores occur only between digits or after a base prefix.
 fn underscores_are_right(text: &str) -> bool {
     let digits = text.trim_start_matches(['+', '-']);
     let lower = digits.to_ascii_lowercase();
@@ -13,7 +13,7 @@ fn underscores_are_right(text: &str) -> bool {
     bytes.iter().enumerate().all(|(at, byte)| *byte != b'_' || is_right(at))
 }
 
-/// The magnitude of a whole number. Base 0 reads Go's literals: `0x1F`, `0o17`, `017`, `0b1`, `1_000`.
+/// Parses an unsigned integer. Base 0 accepts Go's literals: `0x1F`, `0o17`, `017`, `0b1`, `1_000`.
 fn magnitude(text: &str, base: u32) -> Option<u64> {
     if base != 0 {
         let clean = !text.is_empty() && text.chars().all(|c| c.is_digit(base));
@@ -33,7 +33,7 @@ fn magnitude(text: &str, base: u32) -> Option<u64> {
     magnitude(digits, base)
 }
 
-/// A whole number with an optional sign.
+/// Parses an integer with an optional sign.
 pub fn parse_int(text: &str, base: u32) -> Option<i64> {
     match text.strip_prefix('-') {
         Some(digits) => 0i64.checked_sub_unsigned(magnitude(digits, base)?),
@@ -41,12 +41,13 @@ pub fn parse_int(text: &str, base: u32) -> Option<i64> {
     }
 }
 
-/// A whole number without a sign.
+/// Parses an unsigned integer.
 pub fn parse_uint(text: &str, base: u32) -> Option<u64> {
     magnitude(text, base)
 }
 
-/// A number: decimal, hexadecimal with an exponent, `Inf` or `NaN`. One too large is none.
+/// Parses a float: decimal, hexadecimal with an exponent, `Inf` or `NaN`. Returns `None` on
+/// overflow.
 pub fn parse_float(text: &str) -> Option<f64> {
     if !underscores_are_right(text) {
         return None;
@@ -70,7 +71,7 @@ pub fn parse_float(text: &str) -> Option<f64> {
     Some(if negative { -value } else { value })
 }
 
-/// `1.8p1`: hexadecimal digits and a power of two.
+/// Parses a hexadecimal float such as `1.8p1`.
 fn parse_hexadecimal(text: &str) -> Option<f64> {
     let (digits, exponent) = text.split_once('p')?;
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -84,23 +85,24 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
     }
     let places = i32::try_from(fraction.len()).ok()?.checked_mul(4)?;
     let exponent = exponent.parse::<i32>().ok()?.checked_sub(places)?;
-    // In two steps, since a power alone may leave the range where the product does not.
+    // Scale in two steps, because the power alone may overflow where the product does not.
     let half = exponent / 2;
     let value = value * 2f64.powi(half) * 2f64.powi(exponent - half);
     value.is_finite().then_some(value)
 }
 
-/// More decimal digits than any number has; what would follow them are zeros. Rust refuses precisions far above this.
+/// Exceeds the number of significant decimal digits of any `f64`, so further digits are zeros.
+/// Rust's formatter rejects much larger precisions.
 const MAX_DIGITS: usize = 1_100;
 
-/// Decimal digits without trailing zeros, and where the point stands among them.
+/// Decimal digits without trailing zeros, and the position of the decimal point.
 struct Digits {
     digits: String,
     point: i32,
 }
 
 impl Digits {
-    /// `count` digits, or as few as tell the value from its neighbours.
+    /// Returns `count` digits, or the shortest digits that round-trip.
     fn of(value: f64, count: Option<usize>) -> Self {
         let text = match count {
             Some(count) => format!("{:.*e}", count.clamp(1, MAX_DIGITS) - 1, value.abs()),
@@ -113,7 +115,8 @@ impl Digits {
     }
 }
 
-/// A number as Go's `strconv.FormatFloat` writes it; without a precision as short as can be.
+/// Formats like Go's `strconv.FormatFloat`. Without a precision, uses the shortest form that
+/// round-trips.
 pub fn format_float(value: f64, verb: char, precision: Option<usize>) -> String {
     if value.is_nan() {
         return "NaN".to_owned();
@@ -156,7 +159,7 @@ fn exponential(size: f64, precision: Option<usize>) -> String {
     format!("{mantissa}{zeros}e{sign}{:02}", exponent.abs())
 }
 
-/// The shorter of both ways to write it, as `%g` chooses.
+/// Implements `%g`, which chooses between `%e` and `%f`.
 fn general(size: f64, precision: Option<usize>) -> String {
     let Digits { digits, point } = Digits::of(size, precision);
     let count = i32::try_from(digits.len()).unwrap_or(i32::MAX);
@@ -174,7 +177,7 @@ fn general(size: f64, precision: Option<usize>) -> String {
     format!("{size:.places$}")
 }
 
-/// A whole mantissa of 53 bits and the power of two that goes with it.
+/// Splits a float into a 53-bit integer mantissa and a binary exponent.
 fn parts(size: f64) -> (u64, i32) {
     let bits = size.to_bits();
     let exponent = i32::try_from(bits >> 52 & 0x7ff).unwrap_or(0);

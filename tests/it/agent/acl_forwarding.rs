@@ -1,4 +1,4 @@
-//! Access control among agents: one without the state asks the servers who may do what.
+//! Tests of ACL enforcement across agents. An agent without state resolves tokens on the servers.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use crate::e2e::eventually;
 
 const ACL: &str = "acl {\n  enabled = true\n}\n";
 
-/// What the API of `agent` answers to the holder of `token`, or why not.
+/// Sends a GET with `token` and returns the body or the error output.
 fn ask(agent: &Agent, token: &str, path: &str) -> Result<String, String> {
     let out = agent.cli(&["operator", "api", "-token", token, path]);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -20,12 +20,12 @@ fn a_client_lets_in_whom_the_servers_do() {
     let Some(lan) = Lan::new("a_client_lets_in_whom_the_servers_do") else { return };
     let mut server = lan.agent("server", &format!("server {{\n  enabled = true\n}}\n{ACL}"));
     server.launch();
-    let root = eventually("the server has its token", || {
+    let root = eventually("the management token works", || {
         let token = std::fs::read_to_string(server.dir.join("data/server/management.token"));
         let token = token.ok()?.trim().to_owned();
         ask(&server, &token, "/v1/jobs").is_ok().then_some(token)
     });
-    // Who runs the agent needs none, wherever its data is.
+    // The agent's own user needs no token, whatever the data directory.
     server.ok(&["job", "status"]);
     let mut status = server.command(&["job", "status"]);
     let status = server.on(|| status.env_remove("STEAD_ADDR").output().unwrap());
@@ -43,7 +43,7 @@ fn a_client_lets_in_whom_the_servers_do() {
     let made = client.ok(&["acl", "token", "create", "-token", &root, "-policy", "nodes", "-json"]);
     let made: serde_json::Value = serde_json::from_str(&made).unwrap();
     let reader = made["SecretID"].as_str().unwrap();
-    // Only the node itself knows these, and only a server knows the token.
+    // Only the node has this data, and only a server can resolve the token.
     assert!(ask(&client, reader, "/v1/client/stats").unwrap().contains("Memory"));
     for (token, path) in
         [("", "/v1/client/stats"), (reader, "/v1/agent/self"), ("x", "/v1/regions")]
@@ -53,15 +53,15 @@ fn a_client_lets_in_whom_the_servers_do() {
     }
     assert!(ask(&client, &root, "/v1/agent/self").is_ok());
 
-    // A log passes through the server, which goes on looking whether it may.
+    // Log streams pass through the server, which re-checks the token.
     let job = client.dir.join("sleeper.hcl");
     std::fs::write(&job, SLEEPER).unwrap();
     client.ok(&["job", "run", "-detach", "-token", &root, &job.to_string_lossy()]);
     let read = ["alloc", "logs", "-stdout", "-job", "sleeper", "-token", &root];
     for agent in [&server, &client] {
-        eventually("its log is read", || (agent.cli(&read).stdout == b"out\n").then_some(()));
+        eventually("the log is readable", || (agent.cli(&read).stdout == b"out\n").then_some(()));
     }
-    // Who may no more is no longer served by the node either, which has to ask.
+    // The node also closes streams once their token is revoked.
     let made = ["acl", "token", "create", "-token", &root, "-type", "management", "-json"];
     let made: serde_json::Value = serde_json::from_str(&client.ok(&made)).unwrap();
     let short = made["SecretID"].as_str().unwrap();
@@ -75,7 +75,7 @@ fn a_client_lets_in_whom_the_servers_do() {
     let (mut told, mut first) = (BufReader::new(followed.stdout.take().unwrap()), String::new());
     told.read_line(&mut first).unwrap();
     assert_eq!(first, "out\n");
-    eventually("it sleeps", || {
+    eventually("the command is running", || {
         let processes = Command::new("pgrep").args(["-fx", "sleep 6006"]).output().unwrap();
         processes.status.success().then_some(())
     });
@@ -84,7 +84,7 @@ fn a_client_lets_in_whom_the_servers_do() {
         assert!(!one.wait().unwrap().success());
     }
     client.ok(&["job", "stop", "-detach", "-token", &root, "sleeper"]);
-    eventually("it has ended", || {
+    eventually("the allocation is complete", || {
         let allocs = ask(&server, &root, "/v1/job/sleeper/allocations").ok()?;
         allocs.contains("\"ClientStatus\":\"complete\"").then_some(())
     });
@@ -96,7 +96,7 @@ fn a_server_without_access_control_opens_nobodys_nodes() {
     let both = "server {\n  enabled = true\n}\nclient {\n  enabled = true\n}\n";
     let mut guarded = lan.agent("server", &format!("{both}{ACL}"));
     guarded.launch();
-    let root = eventually("the server has its token", || {
+    let root = eventually("the management token works", || {
         let token = std::fs::read_to_string(guarded.dir.join("data/server/management.token"));
         let token = token.ok()?.trim().to_owned();
         ask(&guarded, &token, "/v1/nodes").ok()?.contains("\"Status\":\"ready\"").then_some(token)
@@ -106,8 +106,8 @@ fn a_server_without_access_control_opens_nobodys_nodes() {
     let stats = format!("/v1/client/stats?node_id={}", nodes[0]["ID"].as_str().unwrap());
     let mut open = lan.agent("server", super::resize::JOINS);
     open.launch();
-    open.logs(&["other servers want to know who asks, and so does this one"]);
-    // A node that is none, and knows what its servers said.
+    open.logs(&["enforcing ACLs because other servers enforce them"]);
+    // A client-only agent adopts the ACL mode of its servers.
     let mut client = lan.agent("client", &client_of(&open.address));
     client.launch();
     eventually("the node is ready", || {
@@ -155,6 +155,6 @@ fn a_management_token_that_was_replaced_opens_nothing_on_any_server() {
     first.ok(&["operator", "snapshot", "restore", &snapshot]);
     first.kill();
     first.launch();
-    eventually("the new one still opens", || opens(&first, &new).then_some(()));
+    eventually("the new token still works", || opens(&first, &new).then_some(()));
     assert!(!opens(&first, &old) && !opens(&second, &old));
 }

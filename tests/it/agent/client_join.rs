@@ -1,4 +1,4 @@
-//! A client-only agent joins a server over the wire and is served through it.
+//! Tests of a client-only agent that joins a remote server and is reached through it.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -17,13 +17,13 @@ fn a_client_that_is_no_server_runs_jobs_and_is_served_through_one() {
     let (server, client) = (&cluster.server, &cluster.client);
     server.run_job("sleeper.hcl", SLEEPER);
     let alloc = server.alloc_with("sleeper", "running")["ID"].as_str().unwrap().to_owned();
-    assert!(client.dir.join("data/alloc").join(&alloc).exists(), "it is on the client's machine");
-    assert!(!server.dir.join("data/alloc").exists(), "and not on the server's");
+    assert!(client.dir.join("data/alloc").join(&alloc).exists(), "the allocation is on the client");
+    assert!(!server.dir.join("data/alloc").exists(), "the server has no allocations");
 
-    eventually("its log is read through the server", || {
+    eventually("stdout is readable through the server", || {
         (server.ok(&["alloc", "logs", "-stdout", &alloc]) == "out\n").then_some(())
     });
-    eventually("and the other", || {
+    eventually("stderr is readable through the server", || {
         (server.cli(&["alloc", "logs", "-stderr", &alloc]).stdout == b"err\n").then_some(())
     });
     let out = server.cli(&[
@@ -45,11 +45,11 @@ fn a_client_that_is_no_server_runs_jobs_and_is_served_through_one() {
     let process = format!("/proc/{}", pid.trim());
     assert!(std::path::Path::new(&process).exists(), "{process}");
     let gone = server.cli(&["alloc", "fs", &alloc, "alloc/none"]);
-    assert!(!gone.status.success(), "what is not there is refused");
+    assert!(!gone.status.success(), "a missing file is an error");
     let secret = client.dir.join("data/alloc").join(&alloc).join("main/secrets/word");
     std::fs::write(secret, "hush").unwrap();
     let secret = server.cli(&["alloc", "fs", &alloc, "main/secrets/word"]);
-    assert!(!secret.status.success() && secret.stdout.is_empty(), "as is a secret: {secret:?}");
+    assert!(!secret.status.success() && secret.stdout.is_empty(), "a secret is not readable: {secret:?}");
     let stats = server.api(&format!("/v1/client/allocation/{alloc}/stats"));
     assert!(stats["Tasks"]["main"].is_object(), "{stats}");
 
@@ -58,21 +58,21 @@ fn a_client_that_is_no_server_runs_jobs_and_is_served_through_one() {
     assert!(stats["Memory"]["Total"].as_u64() > Some(0), "{stats}");
     let whose = server.cli(&["operator", "api", "/v1/client/stats"]);
     let said = [whose.stdout, whose.stderr].concat();
-    assert!(String::from_utf8_lossy(&said).contains("name a node"), "a server has no node");
+    assert!(String::from_utf8_lossy(&said).contains("select a node"), "a server has no node");
 
     assert_eq!(server.api("/v1/agent/health").get("client"), None);
     let health = client.cli(&["operator", "api", "/v1/agent/health?type=client"]);
     assert!(health.status.success() && String::from_utf8_lossy(&health.stdout).contains("client"));
 
     server.ok(&["alloc", "signal", "-s", "SIGINT", &alloc]);
-    eventually("the signal ended it, and it was started again", || {
+    eventually("the task restarted after the signal", || {
         let again = server.cli(&["alloc", "fs", &alloc, "alloc/pid"]);
         let again = String::from_utf8_lossy(&again.stdout).into_owned();
         (!again.trim().is_empty() && again != pid).then_some(())
     });
 }
 
-/// What a command in the task answers to `input`.
+/// Runs `command` in the task with `input` on stdin and returns its stdout.
 pub(super) fn piped(server: &Agent, alloc: &str, command: &[&str], input: &[u8]) -> Vec<u8> {
     let args = [&["alloc", "exec", "-i", "-t=false", alloc], command].concat();
     server.on(|| {
@@ -96,7 +96,7 @@ fn a_node_goes_on_through_a_restart_of_its_server() {
         std::fs::read_to_string(&file).ok().filter(|text| text.ends_with('\n'))
     });
     cluster.server.kill();
-    cluster.client.logs(&["desired allocations not known", "server at 10.88.0.1:4647"]);
+    cluster.client.logs(&["failed to fetch assigned allocations", "server at 10.88.0.1:4647"]);
     cluster.server.launch();
     cluster.server.answers();
     let server = &cluster.server;
@@ -106,19 +106,19 @@ fn a_node_goes_on_through_a_restart_of_its_server() {
     });
     let out = server.cli(&["alloc", "exec", "-i=false", &alloc, "/bin/sh", "-c", "echo again"]);
     assert_eq!(out.stdout, b"again\n");
-    assert_eq!(server.alloc_with("sleeper", "running")["ID"], alloc.as_str(), "it is the same");
-    assert!(std::path::Path::new(&format!("/proc/{}", pid.trim())).exists(), "its process too");
+    assert_eq!(server.alloc_with("sleeper", "running")["ID"], alloc.as_str(), "the allocation is unchanged");
+    assert!(std::path::Path::new(&format!("/proc/{}", pid.trim())).exists(), "its process is still running");
 
     server.run_job("second.hcl", &SLEEPER.replace("\"sleeper\"", "\"second\""));
     let second = server.alloc_with("second", "running")["ID"].as_str().unwrap().to_owned();
-    eventually("the new one's log is read", || {
+    eventually("the new allocation's log is readable", || {
         (server.ok(&["alloc", "logs", "-stdout", &second]) == "out\n").then_some(())
     });
     server.ok(&["job", "stop", "-detach", "sleeper"]);
     server.alloc_with("sleeper", "complete");
 }
 
-/// A program of the host in a root and a network of its own, with a published port.
+/// A host program with its own root and network namespace, and a published port.
 const SITE: &str = r#"
 job "site" {
   group "app" {
@@ -156,7 +156,7 @@ fn a_port_of_a_client_is_reached_from_the_servers_machine() {
     let port = &shown["AllocatedResources"]["Shared"]["Ports"][0];
     assert_eq!(port["HostIP"], client.address.as_str(), "{shown}");
     let port = u16::try_from(port["Value"].as_u64().unwrap()).unwrap();
-    let answer = eventually("it answers on the wire", || {
+    let answer = eventually("the port is reachable from the server", || {
         server.on(|| {
             let mut stream = TcpStream::connect((client.address.as_str(), port)).ok()?;
             stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
@@ -166,7 +166,7 @@ fn a_port_of_a_client_is_reached_from_the_servers_machine() {
         })
     });
     assert!(answer.starts_with("HTTP/1.0 200"), "{answer}");
-    eventually("it logs who asked", || {
+    eventually("the task logs the request", || {
         let log = server.cli(&["alloc", "logs", "-stderr", &alloc]);
         String::from_utf8_lossy(&log.stdout).contains("\"GET / HTTP/1.0\" 200").then_some(())
     });

@@ -1,4 +1,4 @@
-//! A machine is put back to what it was, as with a snapshot of a VM: its disk forgets what it told others to be safe.
+//! Tests of servers whose disk is rolled back or cloned, as with a VM snapshot.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ fn server_data(agent: &Agent) -> std::path::PathBuf {
     agent.dir.join("data/server")
 }
 
-/// What the server has at the moment, kept beside it.
+/// Saves a copy of the server's Raft directory.
 fn keep(agent: &mut Agent) {
     agent.kill();
     copy_tree(&server_data(agent), &agent.dir.join("kept"));
@@ -24,7 +24,7 @@ fn copy_tree(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
-/// Gives it that again, and nothing newer.
+/// Restores the saved copy and restarts the server.
 fn put_back(agent: &mut Agent) {
     agent.kill();
     std::fs::remove_dir_all(server_data(agent)).unwrap();
@@ -44,28 +44,28 @@ fn a_server_with_an_older_disk_takes_no_part_and_harms_nobody() {
         return;
     };
     let mut servers = three(&lan);
-    let led = eventually("one leads", || leader(&servers[0]));
+    let led = eventually("there is a leader", || leader(&servers[0]));
     let follower = servers.iter().position(|server| server.address != led).unwrap();
     let leading = servers.iter().position(|server| server.address == led).unwrap();
     keep(&mut servers[follower]);
     for name in ["a", "b", "c"] {
         servers[leading].ok(&["var", "put", name, "k=v"]);
     }
-    eventually("the follower has them", || {
+    eventually("the follower has the variables", || {
         let known = servers[follower].api("/v1/vars?stale");
         (known.as_array()?.len() == 3).then_some(())
     });
     put_back(&mut servers[follower]);
-    servers[follower].logs(&["the disk of this server is older than it was"]);
+    servers[follower].logs(&["this server's disk was rolled back"]);
     servers[leading].ok(&["var", "put", "d", "k=v"]);
-    assert_eq!(leader(&servers[leading]).as_deref(), Some(led.as_str()), "it leads as before");
-    eventually("the server says why it takes no part", || {
+    assert_eq!(leader(&servers[leading]).as_deref(), Some(led.as_str()), "the leader is unchanged");
+    eventually("the server reports why it is fenced", || {
         let refused = servers[follower].cli(&["server", "join", "10.88.0.9"]);
         String::from_utf8_lossy(&refused.stderr).contains("delete `server`").then_some(())
     });
 
     start_anew(&mut servers[follower]);
-    eventually("it votes as a new one", || {
+    eventually("the server votes as a new member", || {
         let grown = servers[leading].cli(&["operator", "grow", "-to", "3"]).status.success();
         (grown && votes(&servers[leading]).0 == 3).then_some(())
     });
@@ -80,7 +80,7 @@ fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
     let mut cluster = Cluster::new(&lan);
     let mut learner = lan.agent("server", JOINS);
     learner.launch();
-    eventually("it learns", || (votes(&cluster.server) == (1, 1)).then_some(()));
+    eventually("the second server is a learner", || (votes(&cluster.server) == (1, 1)).then_some(()));
     cluster.server.run_job("kept.hcl", &SLEEPER.replace("sleeper", "kept"));
     let kept = cluster.server.alloc_with("kept", "running")["ID"].clone();
     keep(&mut cluster.server);
@@ -90,21 +90,21 @@ fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
     cluster.server.run_job("lost.hcl", &SLEEPER.replace("sleeper", "lost"));
     let lost = cluster.server.alloc_with("lost", "running")["ID"].as_str().unwrap().to_owned();
     let process = cluster.client.process_of(&lost);
-    eventually("the other has them", || {
+    eventually("the learner has the variables", || {
         let known = learner.api("/v1/vars?stale");
         (known.as_array()?.len() == 5).then_some(())
     });
 
     put_back(&mut cluster.server);
     cluster.server.answers();
-    learner.logs(&["this server has more than the one that leads"]);
+    learner.logs(&["this server has entries that the leader lacks"]);
     cluster.server.run_job("new.hcl", &SLEEPER.replace("sleeper", "new"));
     cluster.server.alloc_with("new", "running");
-    eventually("what the servers have forgotten ends", || (!process.exists()).then_some(()));
-    assert_eq!(cluster.server.alloc_with("kept", "running")["ID"], kept, "it goes on");
+    eventually("the task of the rolled-back job stops", || (!process.exists()).then_some(()));
+    assert_eq!(cluster.server.alloc_with("kept", "running")["ID"], kept, "the older allocation keeps running");
 
     start_anew(&mut learner);
-    eventually("it learns what there is", || {
+    eventually("the learner has the leader's jobs", || {
         let known = learner.cli(&["operator", "api", "/v1/jobs?stale"]);
         let known = String::from_utf8_lossy(&known.stdout).into_owned();
         (known.contains("\"ID\":\"new\"") && !known.contains("\"ID\":\"lost\"")).then_some(())
@@ -115,12 +115,12 @@ fn nobody_goes_on_with_what_the_only_voter_has_forgotten() {
 fn a_copy_of_a_server_takes_nobodys_place() {
     let Some(lan) = Lan::new("a_copy_of_a_server_takes_nobodys_place") else { return };
     let mut servers = three(&lan);
-    let led = eventually("one leads", || leader(&servers[0]));
+    let led = eventually("there is a leader", || leader(&servers[0]));
     let copied = servers.iter().position(|server| server.address != led).unwrap();
     let leading = servers.iter().position(|server| server.address == led).unwrap();
     keep(&mut servers[copied]);
     let places = || servers[leading].api("/v1/operator/raft/configuration")["Servers"].clone();
-    let before = eventually("it is heard of", || {
+    let before = eventually("the cluster is healthy", || {
         let health = servers[leading].cli(&["operator", "autopilot", "health", "-json"]);
         String::from_utf8_lossy(&health.stdout).contains("\"Healthy\": true").then(places)
     });
@@ -128,7 +128,7 @@ fn a_copy_of_a_server_takes_nobodys_place() {
     std::fs::create_dir(copy.dir.join("data")).unwrap();
     copy_tree(&servers[copied].dir.join("kept"), &server_data(&copy));
     copy.launch();
-    copy.logs(&["ERROR", "one machine is a copy of the other"]);
+    copy.logs(&["ERROR", "one machine is a clone of the other"]);
     assert_eq!(places(), before);
     servers[leading].ok(&["var", "put", "a", "k=v"]);
     assert_eq!(servers[copied].ok(&["var", "get", "-item", "k", "a"]), "v");
@@ -140,7 +140,7 @@ fn a_server_that_is_reached_in_two_places_is_no_copy_of_itself() {
         return;
     };
     let mut servers = three(&lan);
-    let led = eventually("one leads", || leader(&servers[0]));
+    let led = eventually("there is a leader", || leader(&servers[0]));
     let moved = servers.iter().position(|server| server.address != led).unwrap();
     let leading = servers.iter().position(|server| server.address == led).unwrap();
     let server = &mut servers[moved];
@@ -151,12 +151,12 @@ fn a_server_that_is_reached_in_two_places_is_no_copy_of_itself() {
     std::fs::write(&path, format!("{text}advertise {{\n  rpc = \"10.88.0.99\"\n}}\n")).unwrap();
     server.kill();
     server.launch();
-    eventually("the cluster knows its new name", || {
+    eventually("the membership has the new address", || {
         let servers = servers[leading].api("/v1/operator/raft/configuration")["Servers"].clone();
         let known = servers.as_array()?.iter().any(|one| one["Address"] == "10.88.0.99:4647");
         known.then_some(())
     });
-    assert!(!servers[moved].log().contains("copy of the other"));
+    assert!(!servers[moved].log().contains("clone of the other"));
 }
 
 #[test]
@@ -164,21 +164,21 @@ fn the_first_server_finds_the_others_when_its_disk_is_lost() {
     let Some(lan) = Lan::new("the_first_server_finds_the_others_when_its_disk_is_lost") else {
         return;
     };
-    // Its configuration names nobody.
+    // Its configuration has no join address.
     let mut servers = three(&lan);
-    eventually("it has them in mind", || {
+    eventually("the peers are stored", || {
         let kept = std::fs::read_to_string(servers[0].dir.join("data/servers.json"));
         kept.ok().filter(|kept| kept.contains("10.88.0.2") && kept.contains("10.88.0.3"))
     });
-    // Also when they are away, and it is started more than once until they are back.
+    // It must rejoin even if the peers are down and it restarts before they return.
     servers[1..].iter_mut().for_each(Agent::kill);
     start_anew(&mut servers[0]);
-    servers[0].logs(&["has lost its own data, so it joins"]);
+    servers[0].logs(&["lost its Raft data but had peers, so it joins"]);
     servers[0].kill();
     servers[0].launch();
-    servers[0].logs(&["the cluster does not know this server yet"]);
+    servers[0].logs(&["server has not joined the cluster yet"]);
     servers[1..].iter_mut().for_each(Agent::launch);
-    eventually("it votes as a new one", || {
+    eventually("the server votes as a new member", || {
         let grown = servers[1].cli(&["operator", "grow", "-to", "3"]).status.success();
         (grown && votes(&servers[1]).0 == 3).then_some(())
     });

@@ -1,4 +1,4 @@
-//! Services by name, asked by a task with the C library's own resolver.
+//! Tests of service DNS, queried from a task with the C library's resolver.
 
 use super::harness::{Agent, Cluster, Lan, client_of};
 use crate::e2e::eventually;
@@ -42,15 +42,15 @@ job "asker" {
 }
 "#;
 
-/// Waits until the task finds `name` at `address`, or nowhere.
+/// Waits until `name` resolves to `address` in the task, or fails to resolve if that is `None`.
 fn until_found(server: &Agent, task: &str, name: &str, address: Option<&str>) {
-    eventually(&format!("{name} is found at {address:?}"), || {
+    eventually(&format!("{name} resolves to {address:?}"), || {
         let asked = ["alloc", "exec", "-i=false", task, "/usr/bin/getent", "ahostsv4", name];
         let out = server.cli(&asked);
         let text = String::from_utf8_lossy(&out.stdout);
         match address {
             Some(address) => text.starts_with(address).then_some(()),
-            // Not found is 2 (getent(1)).
+            // getent(1) exits with 2 if the name is not found.
             None => (out.status.code() == Some(2)).then_some(()),
         }
     });
@@ -80,7 +80,7 @@ fn a_task_finds_a_service_by_its_name_for_as_long_as_it_is_there() {
     until_found(&cluster.server, &asker, "web.default.service.stead.", None);
 }
 
-/// Reads who serves `web` into a file, and is told of each change.
+/// Renders the instances of `web` to a file, and is signalled on each change.
 const READER: &str = r#"
 job "reader" {
   group "app" {
@@ -105,7 +105,7 @@ job "reader" {
 }
 "#;
 
-/// Serves until it is told to end, and notes what the reader knew then.
+/// Runs until SIGTERM, then records the reader's view at that moment.
 const SERVES: &str = r#"
         command = "/bin/bash"
         args    = ["-c", "trap 'cp TOLD TOLD.last; exit' TERM; while :; do sleep 1000 & wait $!; done"]
@@ -117,7 +117,7 @@ const SERVES: &str = r#"
 fn a_service_on_one_machine_is_known_on_the_others() {
     let Some(lan) = Lan::new("a_service_on_one_machine_is_known_on_the_others") else { return };
     let server = lan.server();
-    // Ends after the cluster, which waits for its tasks.
+    // Dropped after the cluster, which waits for its tasks.
     let mut reads = lan.agent("client", &client_of(&server.address));
     reads.launch();
     server.nodes_are("ready", 1);
@@ -145,7 +145,7 @@ fn a_service_on_one_machine_is_known_on_the_others() {
     let reader = server.alloc_with("reader", "running")["ID"].as_str().unwrap().to_owned();
     let asker = server.alloc_with("asker", "running")["ID"].as_str().unwrap().to_owned();
     let says = |lines: &str| {
-        eventually(&format!("the reader was told {lines:?}"), || {
+        eventually(&format!("the reader logged {lines:?}"), || {
             (server.ok(&["alloc", "logs", "-stdout", &reader]) == lines).then_some(())
         });
     };
@@ -155,9 +155,9 @@ fn a_service_on_one_machine_is_known_on_the_others() {
     server.ok(&["job", "stop", "-detach", "web"]);
     says(&format!("{address}\nnobody\n"));
     let last = told.with_extension("last");
-    // The file is there a moment before what stands in it.
+    // The file exists shortly before it has content.
     let said = || std::fs::read_to_string(&last).ok().filter(|last| !last.is_empty());
-    let last = eventually("it ends", said);
-    assert_eq!(last, "nobody", "it ended while somebody was still sent to it");
+    let last = eventually("the service task exits", said);
+    assert_eq!(last, "nobody", "the task was stopped while it was still listed as an instance");
     until_found(server, &asker, "web.default.service.stead.", None);
 }

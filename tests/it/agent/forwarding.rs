@@ -1,4 +1,5 @@
-//! Any agent answers everything: a follower, and a client without a server, also while a leader is replaced.
+//! Tests of request forwarding: followers and client-only agents serve the whole API, also during a
+//! leader change.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -12,7 +13,7 @@ use super::client_join::piped;
 use super::harness::{Agent, Lan, SLEEPER, client_of};
 use crate::e2e::eventually;
 
-/// One of three servers. They know one of them only.
+/// Configuration of one of three servers that share a single seed address.
 const OF_THREE: &str = r#"
 server {
   enabled          = true
@@ -23,7 +24,8 @@ server {
 }
 "#;
 
-/// Servers of one cluster, the one that led first at first. What it runs ends before they do, also when a test fails.
+/// Servers of one cluster, with the initial leader first. Dropping them stops their jobs, also when
+/// a test fails.
 struct Servers(Vec<Agent>);
 
 impl Drop for Servers {
@@ -54,7 +56,7 @@ fn leader(agent: &Agent) -> Option<String> {
 }
 
 fn lead_first(servers: &mut [Agent]) {
-    let first = eventually("all know the same leader", || {
+    let first = eventually("all servers report the same leader", || {
         let known: Vec<_> = servers.iter().map(leader).collect();
         let first = known.first()?.clone()?;
         known.iter().all(|one| one.as_ref() == Some(&first)).then_some(first)
@@ -62,7 +64,7 @@ fn lead_first(servers: &mut [Agent]) {
     servers.sort_by_key(|server| server.address != first);
 }
 
-/// The first piece of a request's answer that has `word` in it; then it is dropped.
+/// Sends a request and reads its response until `word` appears.
 pub(super) fn hears(agent: &Agent, path: &str, word: &str) {
     agent.on(|| {
         let mut stream = TcpStream::connect(("127.0.0.1", 4646)).unwrap();
@@ -71,13 +73,13 @@ pub(super) fn hears(agent: &Agent, path: &str, word: &str) {
         let (mut heard, mut piece) = (String::new(), [0; 4096]);
         while !heard.contains(word) {
             let length = stream.read(&mut piece).unwrap();
-            assert!(length > 0, "{path}: it ended: {heard}");
+            assert!(length > 0, "{path}: the response ended early: {heard}");
             heard.push_str(&String::from_utf8_lossy(&piece[..length]));
         }
     });
 }
 
-/// Everything a person does with a job, asked of `agent`.
+/// Runs the common job commands against `agent`.
 fn serves(agent: &Agent, name: &str) {
     agent.run_job(&format!("{name}.hcl"), &SLEEPER.replace("\"sleeper\"", &format!("\"{name}\"")));
     let alloc = agent.alloc_with(name, "running")["ID"].as_str().unwrap().to_owned();
@@ -108,7 +110,7 @@ fn serves(agent: &Agent, name: &str) {
         let path = format!("/v1/job/{name}?index={index}&wait=60s");
         let waits = scope.spawn(move || agent.api(&path));
         agent.ok(&["job", "stop", "-detach", name]);
-        assert_eq!(waits.join().unwrap()["Stop"], true, "who waits for a change is told");
+        assert_eq!(waits.join().unwrap()["Stop"], true, "the blocking query returns the change");
     });
     agent.alloc_with(name, "complete");
 }
@@ -119,7 +121,7 @@ fn a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it() {
     else {
         return;
     };
-    // Made first, so that it is there until nothing runs on it any more.
+    // Declared first, so that it is dropped after its tasks have stopped.
     let all = "10.88.0.2\", \"10.88.0.3\", \"10.88.0.4";
     let mut client = lan.agent("client", &client_of(all));
     let mut grown = three(&lan, "");
@@ -140,19 +142,19 @@ fn a_follower_and_a_client_serve_as_the_leader_does_and_outlive_it() {
     let follower = follower.unwrap();
     serves(follower, "after-the-leader");
     let kept = follower.ok(&["var", "get", "-item", "k", "nomad/jobs/through-the-client"]);
-    assert_eq!(kept, "v", "what the old leader sealed is opened");
+    assert_eq!(kept, "v", "a variable encrypted by the old leader is readable");
 
     servers[0].launch();
     servers[0].answers();
     assert_ne!(leader(&servers[0]), Some(old));
     assert!(servers[0].ok(&["job", "status", "after"]).contains("running"));
 
-    // Without a majority: no leader, and only what may be old.
+    // Without a quorum there is no leader, and only stale reads work.
     servers[0].kill();
     servers[1].kill();
     for agent in [&client, &servers[2]] {
-        // For two seconds the one that is left may have been the leader of all.
-        eventually("it is known that nobody leads", || {
+        // The remaining server may consider itself leader for two more seconds.
+        eventually("the agent reports that there is no leader", || {
             let read = agent.cli(&["job", "status"]);
             let said = String::from_utf8_lossy(&read.stderr).into_owned();
             (read.status.success() && said.contains("No cluster leader")).then_some(())
@@ -170,9 +172,9 @@ fn a_leader_that_stops_in_order_hands_over_first() {
     let servers = &mut grown.0;
     let old = servers[0].address.clone();
     servers[0].terminate();
-    // An election would only begin now.
+    // Without a leadership transfer, an election would only be starting now.
     let now: Vec<_> = servers[1..].iter().filter_map(leader).collect();
-    assert!(now.iter().any(|leader| *leader != old), "{old} led, and nobody does: {now:?}");
+    assert!(now.iter().any(|leader| *leader != old), "no server took over from {old}: {now:?}");
 }
 
 #[test]
@@ -186,7 +188,7 @@ fn agents_that_are_both_serve_each_others_allocations() {
     agents[0].nodes_are("ready", 3);
     let everywhere = SLEEPER.replace("\"sleeper\" {", "\"sleeper\" {\n  type = \"system\"");
     agents[1].run_job("sleeper.hcl", &everywhere);
-    let allocs = eventually("it runs on all", || {
+    let allocs = eventually("the job runs on all nodes", || {
         let allocs = agents[2].api("/v1/job/sleeper/allocations");
         let allocs: Vec<Value> = allocs.as_array()?.clone();
         let run = allocs.iter().filter(|alloc| alloc["ClientStatus"] == "running").count();
@@ -195,7 +197,7 @@ fn agents_that_are_both_serve_each_others_allocations() {
     for agent in agents {
         for alloc in &allocs {
             let id = alloc["ID"].as_str().unwrap();
-            eventually("its log is read from everywhere", || {
+            eventually("every agent serves the log", || {
                 (agent.cli(&["alloc", "logs", "-stdout", id]).stdout == b"out\n").then_some(())
             });
             let node = alloc["NodeID"].as_str().unwrap();
@@ -232,17 +234,18 @@ fn whoever_asks_a_follower_does_not_wait_for_a_leader_that_hangs() {
     let first = follower.cli(&["var", "put", "-force", "one", "k=1"]);
     let took = begun.elapsed();
     old.signal(Signal::SIGCONT);
-    // It may have been done or not; a line that is dead is noticed after 20 s only.
+    // The write may or may not have succeeded. The keepalive alone would take 20 s to detect the
+    // hang.
     let said = String::from_utf8_lossy(&first.stderr);
     assert!(took < Duration::from_secs(10), "{took:?}: {said}");
-    eventually("the next one is done", || {
+    eventually("the next write succeeds", || {
         follower.cli(&["var", "put", "-force", "two", "k=2"]).status.success().then_some(())
     });
 
-    // Only the leader knows who is gone; whoever is asked tells it.
+    // Only the leader tracks failed peers, but every server reports them.
     grown.0[0].kill();
     for asked in &grown.0[1..] {
-        eventually("one has failed", || {
+        eventually("one server is listed as failed", || {
             let members = asked.ok(&["server", "members"]);
             (members.matches("failed").count() == 1).then_some(())
         });

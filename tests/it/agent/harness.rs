@@ -1,4 +1,5 @@
-//! Machines on one wire, agents on them, and an authority. All of it is gone when the values are dropped.
+//! Test fixture: hosts on a virtual LAN, their agents and a CA. Dropping the values removes
+//! everything.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -15,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::e2e::eventually;
 
-/// Signs certificates.
+/// A test CA.
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
@@ -30,12 +31,13 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem }
     }
 
-    /// Writes the authority, a certificate with that name and its key, and gives the configuration that names them.
+    /// Writes the CA certificate, and a certificate and key for `name`. Returns the `tls` block
+    /// that uses them.
     pub(super) fn certify(&self, dir: &Path, name: &str) -> String {
         self.certify_for(dir, name, &self.pem)
     }
 
-    /// The same, for an agent that trusts `other`.
+    /// Like `certify`, for an agent that trusts `other` instead.
     pub(super) fn certify_trusting(&self, dir: &Path, name: &str, other: &Self) -> String {
         self.certify_for(dir, name, &other.pem)
     }
@@ -58,7 +60,7 @@ impl Authority {
     }
 }
 
-/// A network namespace that lives as long as this value, a clone of it, or a process in it.
+/// A network namespace that exists while a clone of this value or a process in it does.
 #[derive(Clone)]
 pub(super) struct Namespace(Arc<File>);
 
@@ -71,7 +73,7 @@ impl Namespace {
         thread.join().unwrap()
     }
 
-    /// Runs `work` on a thread that has entered the namespace; processes it starts are in it too.
+    /// Runs `work` on a thread in the namespace. Child processes inherit the namespace.
     pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let entered = scope.spawn(|| {
@@ -88,7 +90,7 @@ impl Namespace {
     }
 }
 
-/// Machines on one wire, and the authority of their cluster.
+/// Hosts on one bridge, and their cluster's CA.
 pub(super) struct Lan {
     pub(super) authority: Authority,
     dir: TempDir,
@@ -97,7 +99,7 @@ pub(super) struct Lan {
 }
 
 impl Lan {
-    /// `None`, with a word why, when not run by root.
+    /// Returns `None` and reports a skip unless run as root.
     pub(super) fn new(test: &str) -> Option<Self> {
         if !crate::e2e::is_root(test) {
             return None;
@@ -108,7 +110,7 @@ impl Lan {
         Some(Self { authority: Authority::new(), dir, wire, machines: std::cell::Cell::new(0) })
     }
 
-    /// Another machine: its number, its network, its address on the wire, and a directory of its own.
+    /// Adds a host. Returns its number, namespace, address and directory.
     fn machine(&self) -> (u8, Namespace, String, PathBuf) {
         let number = self.machines.get() + 1;
         self.machines.set(number);
@@ -128,17 +130,17 @@ impl Lan {
         (number, namespace, address, dir)
     }
 
-    /// Takes a machine off the wire. Nobody is told: what is sent is lost.
+    /// Disconnects a host silently: its packets are dropped.
     pub(super) fn unplug(&self, agent: &Agent) {
         self.wire.sh(&format!("ip link set port{} nomaster", agent.machine));
     }
 
-    /// Puts it back.
+    /// Reconnects a host.
     pub(super) fn plug(&self, agent: &Agent) {
         self.wire.sh(&format!("ip link set port{} master wire", agent.machine));
     }
 
-    /// A machine with an agent that is configured, not started. Its certificate has the name of its role.
+    /// Adds a host with a configured but stopped agent, with a certificate for `role`.
     pub(super) fn agent(&self, role: &str, more: &str) -> Agent {
         let (machine, namespace, address, dir) = self.machine();
         let tls = self.authority.certify(&dir.join("tls"), &format!("{role}.global.nomad"));
@@ -148,7 +150,7 @@ impl Lan {
         agent
     }
 
-    /// A server that leads.
+    /// Starts a single server and waits until it is the leader.
     pub(super) fn server(&self) -> Agent {
         let mut server = self.agent("server", "server {\n  enabled = true\n  heartbeat_grace = \"500ms\"\n  min_heartbeat_ttl = \"500ms\"\n}");
         server.launch();
@@ -156,7 +158,7 @@ impl Lan {
         server
     }
 
-    /// A client of `server` that is ready.
+    /// Starts a client of `server` and waits until it is ready.
     pub(super) fn client_of(&self, server: &Agent) -> Agent {
         let mut client = self.agent("client", &client_of(&server.address));
         client.launch();
@@ -165,7 +167,7 @@ impl Lan {
     }
 }
 
-/// A task that says something and waits.
+/// A job whose task prints one line to each stream and then sleeps.
 pub(super) const SLEEPER: &str = r#"
 job "sleeper" {
   group "app" {
@@ -184,7 +186,7 @@ job "sleeper" {
 }
 "#;
 
-/// A server and a client. What runs is ended before they go, also when a test fails.
+/// A server and a client. Dropping it stops all jobs, also when a test fails.
 pub(super) struct Cluster {
     pub(super) server: Agent,
     pub(super) client: Agent,
@@ -207,14 +209,14 @@ impl Drop for Cluster {
     }
 }
 
-/// The configuration of a client that joins the server at `address`.
+/// Returns the configuration of a client that joins the server at `address`.
 pub(super) fn client_of(address: &str) -> String {
     format!(
         "client {{\n  enabled = true\n  servers = [\"{address}\"]\n}}\nplugin \"raw_exec\" {{\n  config {{\n    enabled = true\n  }}\n}}"
     )
 }
 
-/// An agent on a machine of its own.
+/// An agent on its own host.
 pub(super) struct Agent {
     machine: u8,
     pub(super) namespace: Namespace,
@@ -225,7 +227,7 @@ pub(super) struct Agent {
 }
 
 impl Agent {
-    /// Writes the configuration. The API is on the machine's loopback, the RPC on the wire.
+    /// Writes the configuration. The API listens on loopback and RPC on the LAN.
     pub(super) fn configure(&self, tls: &str, more: &str) {
         let is_said = more.contains("acl {");
         let acl = if is_said { "" } else { "acl {\n  enabled = false\n}\n" };
@@ -239,12 +241,12 @@ impl Agent {
         std::fs::write(self.dir.join("agent.hcl"), text).unwrap();
     }
 
-    /// Starts the agent's process (again).
+    /// Starts or restarts the agent process.
     pub(super) fn launch(&mut self) {
         self.launch_with(&[]);
     }
 
-    /// The same, with more flags.
+    /// Like `launch`, with extra flags.
     pub(super) fn launch_with(&mut self, flags: &[&str]) {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let child = self.namespace.run(|| {
@@ -261,33 +263,33 @@ impl Agent {
         self.child = Some(child);
     }
 
-    /// Waits until the API answers and there is a leader.
+    /// Waits until the API responds and there is a leader.
     pub(super) fn answers(&self) {
         eventually("there is a leader", || {
             self.cli(&["operator", "api", "/v1/jobs"]).status.success().then_some(())
         });
     }
 
-    /// Kills the agent's own process; its tasks go on.
+    /// Kills the agent process. Its tasks keep running.
     pub(super) fn kill(&mut self) {
         self.end(Signal::SIGKILL);
     }
 
-    /// Lets it stop in order, as a service manager does.
+    /// Stops the agent gracefully, as a service manager does.
     pub(super) fn terminate(&mut self) {
         self.end(Signal::SIGTERM);
     }
 
     fn end(&mut self, signal: Signal) {
         self.signal(signal);
-        // One that stands still would not hear the other.
+        // A paused process would not handle the signal.
         self.signal(Signal::SIGCONT);
         if let Some(mut child) = self.child.take() {
             child.wait().unwrap();
         }
     }
 
-    /// Sends the agent's process a signal, if there is one.
+    /// Sends a signal to the agent process, if it is running.
     pub(super) fn signal(&self, signal: Signal) {
         if let Some(child) = &self.child {
             kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), signal).unwrap_or_default();
@@ -298,22 +300,22 @@ impl Agent {
         self.child.is_some()
     }
 
-    /// Waits until the agent ended, and starts it again.
+    /// Waits for the agent to exit, then restarts it.
     pub(super) fn launch_when_ended(&mut self) {
         self.wait_for_end();
         self.launch();
     }
 
-    /// Waits until the agent ended by itself.
+    /// Waits for the agent to exit by itself.
     pub(super) fn wait_for_end(&mut self) {
         let mut child = self.child.take().unwrap();
-        eventually("the agent ends", || child.try_wait().unwrap());
+        eventually("the agent exits", || child.try_wait().unwrap());
     }
 
-    /// Waits until the agent ended by itself, and gives what it said.
+    /// Waits for the agent to exit with an error, and returns its log.
     pub(super) fn ends(&mut self) -> String {
         let mut child = self.child.take().unwrap();
-        let status = eventually("the agent ends", || child.try_wait().unwrap());
+        let status = eventually("the agent exits", || child.try_wait().unwrap());
         assert!(!status.success());
         self.log()
     }
@@ -322,12 +324,11 @@ impl Agent {
         self.dir.join("agent.log")
     }
 
-    /// What the agent logged.
     pub(super) fn log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// Waits until the agent logged a line with all of `words`.
+    /// Waits until the agent logs a line that contains all of `words`.
     pub(super) fn logs(&self, words: &[&str]) {
         eventually(&format!("{} logs {words:?}", self.role), || {
             let has_all = |line: &str| words.iter().all(|word| line.contains(word));
@@ -335,7 +336,7 @@ impl Agent {
         });
     }
 
-    /// `stead` with `args`, on this machine.
+    /// Builds a `stead` command for this host.
     pub(super) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
         command
@@ -348,7 +349,7 @@ impl Agent {
         command
     }
 
-    /// Runs `work` on this machine.
+    /// Runs `work` on this host.
     pub(super) fn on<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.namespace.run(work)
     }
@@ -358,7 +359,7 @@ impl Agent {
         self.on(|| self.command(args).output().unwrap())
     }
 
-    /// Runs `stead` and returns its stdout; it must succeed.
+    /// Runs `stead`, asserts that it succeeds and returns its stdout.
     pub(super) fn ok(&self, args: &[&str]) -> String {
         let out = self.cli(args);
         let err = String::from_utf8_lossy(&out.stderr);
@@ -366,7 +367,7 @@ impl Agent {
         String::from_utf8(out.stdout).unwrap()
     }
 
-    /// Reads the API.
+    /// Sends a GET request and parses the JSON response.
     pub(super) fn api(&self, path: &str) -> Value {
         serde_json::from_str(&self.ok(&["operator", "api", path])).unwrap()
     }
@@ -378,7 +379,7 @@ impl Agent {
         self.ok(&["job", "run", "-detach", &path.to_string_lossy()]);
     }
 
-    /// Waits until so many nodes have that status.
+    /// Waits until exactly `count` nodes have `status`.
     pub(super) fn nodes_are(&self, status: &str, count: usize) {
         eventually(&format!("{count} nodes are {status}"), || {
             let out = self.cli(&["operator", "api", "/v1/nodes"]);
@@ -388,7 +389,7 @@ impl Agent {
         });
     }
 
-    /// Waits until an allocation of `job` has that client status and returns it.
+    /// Waits until an allocation of `job` has the client status `status`, and returns it.
     pub(super) fn alloc_with(&self, job: &str, status: &str) -> Value {
         eventually(&format!("an allocation of {job} is {status}"), || {
             let allocs = self.api(&format!("/v1/job/{job}/allocations"));
@@ -396,16 +397,17 @@ impl Agent {
         })
     }
 
-    /// The place in `/proc` of the task of a [`SLEEPER`] on this node, once it has said who it is: it runs a moment before that.
+    /// Returns the `/proc` directory of a [`SLEEPER`] task on this node. Waits for its PID file,
+    /// which appears shortly after the task starts.
     pub(super) fn process_of(&self, alloc: &str) -> PathBuf {
         let file = self.dir.join("data/alloc").join(alloc).join("alloc/pid");
-        eventually("the task says who it is", || {
+        eventually("the task wrote its pid", || {
             let text = std::fs::read_to_string(&file).ok()?;
             Some(Path::new("/proc").join(text.strip_suffix('\n')?))
         })
     }
 
-    /// Ends every job of the cluster and waits until nothing of them is left. For a server.
+    /// Stops every job in the cluster and waits until no allocation runs. Call this on a server.
     pub(super) fn clear(&mut self) {
         if self.child.is_none() {
             self.launch();

@@ -1,4 +1,4 @@
-//! Boxes that join with a token, and nobody copied a file.
+//! Tests of joining with a token instead of copying certificate files.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use stead::setup::plan::{self, Found, Goal, Join, Step};
 use super::harness::{Agent, Lan, SLEEPER};
 use crate::e2e::{eventually, readme_commands};
 
-/// Writes what `stead setup -join` would, below the agent's own directory.
+/// Writes the files of `stead setup -join` into the agent's directory.
 fn as_installed(agent: &Agent, token: &str, own_address: Option<IpAddr>) {
     installed_at("10.88.0.1", agent, token, own_address);
 }
@@ -47,26 +47,26 @@ fn a_token_is_all_that_another_box_needs() {
     let mut client = lan.agent("client", "");
     client.configure("", "client {\n  enabled = true\n}");
     client.launch_with(&["-join", "10.88.0.1"]);
-    assert!(client.ends().contains("stead operator join-token"), "it says what it needs");
+    assert!(client.ends().contains("stead operator join-token"), "the error names the remedy");
     let for_clients = token(&["-client"]);
     as_installed(&client, &for_clients, None);
     client.launch();
     first.nodes_are("ready", 1);
 
     let left = client.dir.join("data/join-token");
-    assert!(!left.exists(), "it is good for nothing more");
+    assert!(!left.exists(), "the used token is deleted");
 
     let mut second = lan.agent("server", "");
     second.configure("", server);
     second.launch_with(&["-join", "10.88.0.1", "-join-token", &for_clients]);
-    assert!(second.ends().contains("the token is for clients only"));
+    assert!(second.ends().contains("the join token is for clients only"));
     let spoilt = format!("A{}", &for_clients[1..]);
     second.launch_with(&["-join", "10.88.0.1", "-join-token", &spoilt]);
-    assert!(second.ends().contains("UnknownIssuer"), "it believes who the token names only");
+    assert!(second.ends().contains("UnknownIssuer"), "only the pinned CA is trusted");
     as_installed(&second, &token(&[]), Some(second.address.parse().unwrap()));
     second.launch();
-    // It was set up with access control, which holds for all from now on.
-    let root = eventually("the second learns", || {
+    // The second server has ACLs enabled, so all servers now enforce them.
+    let root = eventually("the second server is a learner", || {
         let token = std::fs::read_to_string(second.dir.join("data/server/management.token"));
         let token = token.ok()?.trim().to_owned();
         let peers = first.cli(&["operator", "raft", "list-peers", "-token", &token]);
@@ -77,16 +77,16 @@ fn a_token_is_all_that_another_box_needs() {
     let as_nobody = first.cli(&["operator", "raft", "list-peers", "-token", ""]);
     assert!(!as_nobody.status.success());
 
-    // Once is enough: what it got is kept.
+    // The certificate is stored, so a restart needs no token.
     client.kill();
     client.launch();
     client.logs(&["stead is running"]);
-    eventually("it is served again", || {
+    eventually("the client serves requests again", || {
         client.cli(&[&["job", "status"], &root[..]].concat()).status.success().then_some(())
     });
 }
 
-/// Two servers, of which the first is given up for the second, and their node. What runs is ended before they go.
+/// An old server, its replacement and their node. Dropping it stops all jobs.
 struct Moving {
     boxes: [Agent; 2],
     node: Agent,
@@ -159,14 +159,14 @@ fn a_server_moves_to_other_hardware_as_the_readme_says() {
                 let words: Vec<String> = rest.iter().map(path).collect();
                 token = boxes[at].ok(&words.iter().map(String::as_str).collect::<Vec<_>>());
             }
-            other => panic!("the README says something else: {other:?}"),
+            other => panic!("unexpected command in the documentation: {other:?}"),
         }
     }
     boxes[1].nodes_are("ready", 1);
     assert_eq!(boxes[1].ok(&["var", "get", "-item", "album", "photos"]), "1");
-    eventually("the node says how its allocation is", || {
+    eventually("the allocation's log is readable through the new server", || {
         (boxes[1].ok(&["alloc", "logs", "-stdout", &alloc]) == "out\n").then_some(())
     });
     assert_eq!(boxes[1].alloc_with("sleeper", "running")["ID"], alloc.as_str());
-    assert!(process.exists(), "its task went on");
+    assert!(process.exists(), "the task kept running");
 }

@@ -1,5 +1,5 @@
-//! Agents of one role each, on machines of their own: the real binary in network namespaces on one wire, with
-//! certificates of an authority that the test makes.
+//! Multi-agent tests. They run the real binary in network namespaces on one bridge, with
+//! certificates from a test CA.
 
 mod acl_forwarding;
 mod client_join;

@@ -1,4 +1,4 @@
-//! Who has no business here is refused, and told why on both sides.
+//! Tests of mutual TLS failures. Both ends must log the reason.
 
 use super::harness::{Authority, Lan, client_of};
 
@@ -11,19 +11,19 @@ fn a_client_of_another_authority_is_refused_and_told_why() {
     let mut client = lan.agent("client", "");
     let (dir, join) = (client.dir.join("tls"), client_of(&server.address));
 
-    // It trusts another authority too: it does not talk to the server.
+    // The client trusts only the other CA, so it rejects the server.
     let stranger = Authority::new();
     client.configure(&stranger.certify(&dir, "client.global.nomad"), &join);
     client.launch();
-    client.logs(&["server at 10.88.0.1:4647", "its certificate is not of our authority", "ca.pem"]);
+    client.logs(&["server at 10.88.0.1:4647", "its certificate was not issued by this agent's CA", "ca.pem"]);
     client.kill();
 
-    // It trusts the server: the server does not trust it.
+    // The client trusts the server, but the server rejects the client.
     let tls = stranger.certify_trusting(&dir, "client.global.nomad", &lan.authority);
     client.configure(&tls, &join);
     client.launch();
-    client.logs(&["server at 10.88.0.1:4647", "it refuses our certificate", "cert.pem"]);
-    server.logs(&["rpc connection refused", &client.address, "not of our authority"]);
+    client.logs(&["server at 10.88.0.1:4647", "it rejected this agent's certificate", "cert.pem"]);
+    server.logs(&["rpc connection rejected", &client.address, "not issued by this agent's CA"]);
     server.nodes_are("ready", 0);
 }
 
@@ -47,7 +47,7 @@ fn a_certificate_for_something_else_is_refused_and_named() {
     let region = format!("region = \"mars\"\n{join}");
     client.configure(&lan.authority.certify(&dir, "client.mars.nomad"), &region);
     client.launch();
-    client.logs(&["for `server.global.nomad`", "a server of this region has `server.mars.nomad`"]);
+    client.logs(&["for `server.global.nomad`", "expected `server.mars.nomad` for a server"]);
     client.kill();
 
     let mut second = lan.agent("client", "server {\n  enabled = true\n}");

@@ -1,4 +1,5 @@
-//! Most of the servers are gone: what is left says so at once, and goes on alone when it is told to.
+//! Tests of quorum loss: requests fail fast, and a forced recovery continues with the surviving
+//! server.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -9,9 +10,9 @@ use super::harness::{Agent, Lan};
 use super::resize::votes;
 use crate::e2e::eventually;
 
-/// What `stead` says when it refuses, once it does so without waiting.
+/// Waits until the command fails within a second, and returns its stderr.
 fn refuses_at_once(agent: &Agent, args: &[&str]) -> String {
-    eventually(&format!("{args:?} is refused at once"), || {
+    eventually(&format!("{args:?} fails fast"), || {
         let asked = Instant::now();
         let out = agent.cli(args);
         let is_quick = asked.elapsed() < Duration::from_secs(1);
@@ -30,17 +31,17 @@ fn the_last_of_three_servers_goes_on_alone_when_told_to() {
     last.ok(&["var", "put", "a", "k=v"]);
     let client = lan.client_of(last);
     let early = last.cli(&["operator", "raft", "recover", "-yes"]);
-    assert!(String::from_utf8_lossy(&early.stderr).contains("nothing is lost"));
+    assert!(String::from_utf8_lossy(&early.stderr).contains("nothing to recover"));
     others.iter_mut().for_each(Agent::kill);
 
     let refused = refuses_at_once(last, &["var", "put", "b", "k=v"]);
     let passed_on = refuses_at_once(&client, &["var", "put", "b", "k=v"]);
     let read = last.cli(&["var", "list"]);
-    assert!(String::from_utf8_lossy(&read.stdout).contains('a'), "what it knows can be read");
+    assert!(String::from_utf8_lossy(&read.stdout).contains('a'), "stale reads still work");
     let marked = String::from_utf8_lossy(&read.stderr).into_owned();
-    assert!(marked.contains("knew last"), "{marked}");
+    assert!(marked.contains("may be stale"), "{marked}");
     for said in [refused, passed_on, marked] {
-        let way = "No cluster leader: 2 of 3 voting servers must answer";
+        let way = "No cluster leader: 2 of 3 voting servers must be reachable";
         assert!(said.contains(way) && said.contains("stead operator raft recover"), "{said}");
     }
     hears(last, "/v1/vars?stale", "x-nomad-knownleader: false");
@@ -52,21 +53,21 @@ fn the_last_of_three_servers_goes_on_alone_when_told_to() {
     let mut recover = last.command(&["operator", "raft", "recover", "-yes"]);
     recover.stdout(Stdio::piped()).stderr(Stdio::piped());
     let recovering = last.on(|| recover.spawn().unwrap());
-    // What systemd does.
+    // Restart the agent, as systemd would.
     last.launch_when_ended();
     let out = recovering.wait_with_output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&out.stdout), "This server is a cluster of its own\n");
+    assert_eq!(String::from_utf8_lossy(&out.stdout), "Recovery complete: this server is now a single-server cluster\n");
     assert_eq!((last.ok(&["var", "get", "-item", "k", "a"]).as_str(), votes(last)), ("v", (1, 0)));
     last.ok(&["var", "put", "b", "k=alone"]);
 
-    // The others come back after all, and are two of the three that they know.
+    // The removed servers return, and form a majority of their old membership.
     others.iter_mut().for_each(Agent::launch);
     others.iter().for_each(Agent::answers);
     for other in &mut *others {
-        // Most of the servers that they know are there, but the cluster went on without them.
+        // They have a quorum, but are fenced.
         let write = ["var", "put", "b", "k=beside"];
-        let told = |said: &str| said.contains("goes on without this one").then_some(());
-        eventually("a server that was given up says so", || told(&refuses_at_once(other, &write)));
+        let told = |said: &str| said.contains("removed by a forced recovery").then_some(());
+        eventually("a removed server reports that it is fenced", || told(&refuses_at_once(other, &write)));
     }
     assert_eq!(last.ok(&["var", "get", "-item", "k", "b"]), "alone");
     for other in &mut *others {
@@ -74,10 +75,10 @@ fn the_last_of_three_servers_goes_on_alone_when_told_to() {
         std::fs::remove_dir_all(other.dir.join("data")).unwrap();
         other.launch();
     }
-    assert!(last.ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
+    assert!(last.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
     assert_eq!(others[1].ok(&["var", "get", "-item", "k", "b"]), "alone");
 
-    // The way that Nomad's people know.
+    // Recover with Nomad's `peers.json`.
     others.iter_mut().for_each(Agent::kill);
     last.kill();
     let directory = last.dir.join("data/server/raft");
@@ -85,7 +86,7 @@ fn the_last_of_three_servers_goes_on_alone_when_told_to() {
     std::fs::write(directory.join("peers.json"), r#"["10.88.0.9:4647"]"#).unwrap();
     last.launch();
     let said = last.ends();
-    assert!(said.contains("nobody in this cluster is `` at `10.88.0.9:4647`"), "{said}");
+    assert!(said.contains("no cluster member has ID `` or address `10.88.0.9:4647`"), "{said}");
     let peers = r#"[{"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.88.0.1:4647", "non_voter": false}]"#;
     std::fs::write(directory.join("peers.json"), peers).unwrap();
     last.launch();
@@ -114,7 +115,7 @@ fn who_comes_back_before_a_server_goes_on_alone_is_not_given_up() {
     last.launch();
     let out = recovering.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert!(said.contains("others of this server's cluster are back"), "{said}");
+    assert!(said.contains("other servers of this cluster are reachable again"), "{said}");
     assert_eq!(
         (last.ok(&["var", "get", "-item", "k", "a"]).as_str(), votes(last)),
         ("told", (3, 0))
@@ -130,14 +131,14 @@ fn a_server_that_lost_its_disk_is_one_of_three_again() {
     lost.kill();
     std::fs::remove_dir_all(lost.dir.join("data")).unwrap();
     lost.launch();
-    // At its address is another server now, which has no vote.
-    eventually("it learns", || (votes(&servers[0]) == (3, 1)).then_some(()));
-    eventually("who it was counts as lost", || {
+    // The address now belongs to a new server, which is a learner.
+    eventually("the new server is a learner", || (votes(&servers[0]) == (3, 1)).then_some(()));
+    eventually("the old identity is listed as failed", || {
         let members = servers[1].ok(&["server", "members"]);
         (members.matches("failed").count() == 1).then_some(())
     });
-    assert!(servers[0].ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
-    // Its vote counts.
+    assert!(servers[0].ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
+    // The new server's vote counts.
     servers[1].kill();
     servers[0].ok(&["var", "put", "b", "k=v"]);
     assert_eq!(servers[2].ok(&["var", "get", "-item", "k", "a"]), "v");

@@ -1,4 +1,4 @@
-//! One server becomes three while everything goes on, and one again.
+//! Tests of growing from one server to three and back, and of servers that change address.
 
 use std::process::Stdio;
 
@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::harness::{Agent, Lan, SLEEPER};
 use crate::e2e::eventually;
 
-/// A server that joins the first one's cluster.
+/// Configuration of a server that joins the first one.
 pub(super) const JOINS: &str =
     "server {\n  enabled = true\n  server_join {\n    retry_join = [\"10.88.0.1\"]\n  }\n}";
 
-/// The first server, with a client of its own, and what runs there ends before it goes.
+/// The first server, which is also a client. Dropping it stops its jobs.
 struct First(Agent);
 
 impl Drop for First {
@@ -31,7 +31,7 @@ fn first(lan: &Lan) -> First {
     First(first)
 }
 
-/// The servers as `agent` knows them: how many vote, and how many only learn.
+/// Returns the number of voters and learners known to `agent`.
 pub(super) fn votes(agent: &Agent) -> (usize, usize) {
     let out = agent.cli(&["operator", "api", "/v1/operator/raft/configuration?stale"]);
     let servers: Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
@@ -58,45 +58,45 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
     one.ok(&["var", "put", "a", "k=v"]);
     let even = one.cli(&["operator", "grow", "-to", "2"]);
     let said = String::from_utf8_lossy(&even.stderr).into_owned();
-    assert!(!even.status.success() && said.contains("ask for an odd number"), "{said}");
+    assert!(!even.status.success() && said.contains("choose an odd number"), "{said}");
 
-    // The command waits for servers that are not there yet, is killed, and goes on when it is run again.
+    // The command waits for the missing servers. After it is killed, running it again resumes.
     let mut command = one.command(&["operator", "grow", "-to", "3"]);
     let mut killed = one.on(|| command.stderr(Stdio::piped()).spawn().unwrap());
     let mut said = String::new();
     let mut told = std::io::BufReader::new(killed.stderr.take().unwrap());
     std::io::BufRead::read_line(&mut told, &mut said).unwrap();
-    assert_eq!(said, "waiting: 2 more servers have to join\n");
+    assert_eq!(said, "waiting: 2 more servers must join\n");
     killed.kill().unwrap();
     killed.wait().unwrap();
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
     others.iter_mut().for_each(Agent::launch);
-    eventually("both have joined and learn", || (votes(one) == (1, 2)).then_some(()));
-    assert_eq!(others[0].ok(&["var", "get", "-item", "k", "a"]), "v", "any server answers");
+    eventually("both servers are learners", || (votes(one) == (1, 2)).then_some(()));
+    assert_eq!(others[0].ok(&["var", "get", "-item", "k", "a"]), "v", "a learner serves reads");
     let grown = one.ok(&["operator", "grow", "-to", "3"]);
-    assert!(grown.starts_with("3 servers vote: "), "{grown}");
+    assert!(grown.starts_with("3 voters: "), "{grown}");
     assert_eq!(votes(one), (3, 0));
-    assert_eq!(one.ok(&["operator", "grow", "-to", "3"]), grown, "again changes nothing");
+    assert_eq!(one.ok(&["operator", "grow", "-to", "3"]), grown, "the command is idempotent");
     let health = one.ok(&["operator", "autopilot", "health"]);
     assert!(health.contains("Healthy: true") && health.contains("FailureTolerance: 1"), "{health}");
-    assert!(!health.contains("0001-01-01"), "all are stable since some time: {health}");
+    assert!(!health.contains("0001-01-01"), "every server has a stable-since time: {health}");
 
-    // The one that had everything is lost, and nothing with it.
+    // Losing the original server loses no data.
     first.0.kill();
-    eventually("another leads", || leader(&others[0]).filter(|leader| *leader != first.0.address));
+    eventually("another server is the leader", || leader(&others[0]).filter(|leader| *leader != first.0.address));
     others[0].ok(&["var", "put", "b", "k=new"]);
-    assert_eq!(others[1].ok(&["var", "get", "-item", "k", "a"]), "v", "its key came along");
+    assert_eq!(others[1].ok(&["var", "get", "-item", "k", "a"]), "v", "the encryption key was shared");
     let lost = format!("{}:4647", first.0.address);
-    eventually("it is not asked to lead", || {
+    eventually("a transfer to the dead server is rejected", || {
         let out =
             others[0].cli(&["operator", "raft", "transfer-leadership", "-peer-address", &lost]);
-        String::from_utf8_lossy(&out.stderr).contains("does not answer").then_some(())
+        String::from_utf8_lossy(&out.stderr).contains("is unreachable").then_some(())
     });
     first.0.launch();
     first.0.answers();
     assert_eq!(first.0.alloc_with("sleeper", "running")["ID"], alloc);
 
-    // Back to one; the others go on learning, and can be let go.
+    // Shrink to one voter. The others stay learners and can be removed.
     let one = &first.0;
     let id = |agent: &Agent, address: &str| {
         let servers = agent.api("/v1/operator/raft/configuration")["Servers"].clone();
@@ -106,11 +106,11 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
     };
     let own = id(one, &one.address);
     assert_eq!(one.ok(&["operator", "raft", "transfer-leadership", "-peer-id", &own]), "Success\n");
-    eventually("it leads again", || leader(one).filter(|leader| *leader == one.address));
+    eventually("the first server is the leader again", || leader(one).filter(|leader| *leader == one.address));
     let refused = one.cli(&["operator", "raft", "remove-peer", "-peer-id", &id(one, "10.88.0.2")]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("operator shrink"));
     let shrunk = one.ok(&["operator", "shrink", "-to", "1"]);
-    assert_eq!(shrunk, "1 server votes: server-1\n");
+    assert_eq!(shrunk, "1 voter: server-1\n");
     assert_eq!(votes(one), (1, 2));
     let refused = one.cli(&["server", "force-leave", "server-3"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("is alive"), "{refused:?}");
@@ -118,7 +118,7 @@ fn one_server_becomes_three_and_outlives_the_loss_of_any() {
     assert_eq!(one.ok(&["var", "get", "-item", "k", "b"]), "new");
     one.ok(&["var", "put", "c", "k=alone"]);
     one.ok(&["operator", "raft", "remove-peer", "-peer-id", &id(one, "10.88.0.2")]);
-    eventually("nobody hears of the other any more", || {
+    eventually("the dead server can be removed", || {
         one.cli(&["server", "force-leave", "server-3"]).status.success().then_some(())
     });
     assert_eq!(votes(one), (1, 0));
@@ -130,15 +130,15 @@ fn a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none() {
     let Some(lan) = Lan::new(name) else { return };
     let first = first(&lan);
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
-    // From here on it goes before the others: the one that votes in the end may be any.
+    // Rebind to drop it before the others, because any server may end up as the voter.
     let mut first = first;
     others.iter_mut().for_each(Agent::launch);
-    eventually("both have joined and learn", || (votes(&first.0) == (1, 2)).then_some(()));
+    eventually("both servers are learners", || (votes(&first.0) == (1, 2)).then_some(()));
     for round in 0..4 {
         let to = if round % 2 == 0 { "3" } else { "1" };
         let mut command = first.0.command(&["operator", "grow", "-to", to]);
         let mut growing = first.0.on(|| command.stderr(Stdio::null()).spawn().unwrap());
-        // At another moment each time: the change takes some ten milliseconds.
+        // Kill at a different point each round. The change takes tens of milliseconds.
         std::thread::park_timeout(std::time::Duration::from_millis(10 + 15 * round));
         first.0.kill();
         growing.kill().unwrap_or_default();
@@ -146,7 +146,7 @@ fn a_change_of_voters_that_the_leader_did_not_survive_is_whole_or_was_none() {
         first.0.launch();
         first.0.answers();
         let (voters, learners) = votes(&first.0);
-        assert!([(1, 2), (3, 0)].contains(&(voters, learners)), "{voters} vote, {learners} learn");
+        assert!([(1, 2), (3, 0)].contains(&(voters, learners)), "{voters} voters, {learners} learners");
         let grown = first.0.ok(&["operator", "grow", "-to", to]);
         assert!(grown.starts_with(to), "{grown}");
     }
@@ -157,10 +157,10 @@ fn a_snapshot_of_another_cluster_reaches_every_server() {
     let Some(lan) = Lan::new("a_snapshot_of_another_cluster_reaches_every_server") else { return };
     let first = first(&lan);
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
-    // From here on it goes before the others, whose votes it needs to clear up.
+    // Rebind to drop it before the others, whose votes the cleanup needs.
     let mut first = first;
     others.iter_mut().for_each(Agent::launch);
-    assert!(first.0.ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
+    assert!(first.0.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
 
     let elsewhere = lan.server();
     elsewhere.ok(&["var", "put", "a", "k=from-elsewhere"]);
@@ -169,16 +169,16 @@ fn a_snapshot_of_another_cluster_reaches_every_server() {
     std::fs::write(&passphrase, "a long walk").unwrap();
     elsewhere.ok(&["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
     let restore = ["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file];
-    assert_eq!(others[0].ok(&restore), "Snapshot Restored\n", "whichever server is asked");
+    assert_eq!(others[0].ok(&restore), "Snapshot Restored\n", "any server accepts the restore");
     first.0.kill();
-    eventually("another leads", || leader(&others[0]).filter(|leader| *leader != first.0.address));
+    eventually("another server is the leader", || leader(&others[0]).filter(|leader| *leader != first.0.address));
     for server in &others {
         assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "from-elsewhere");
     }
     others[1].ok(&["var", "put", "b", "k=v"]);
 }
 
-/// Gives the machine another address on the wire, and the agent on it a configuration with that.
+/// Changes the host's address and restarts its agent with it.
 pub(super) fn move_to(lan: &Lan, agent: &mut Agent, address: &str, more: &str) {
     agent.kill();
     let (old, new) = (format!("{}/24", agent.address), format!("{address}/24"));
@@ -199,7 +199,7 @@ fn servers_that_move_are_the_same_servers() {
     one.answers();
     let mut others = [lan.agent("server", JOINS), lan.agent("server", JOINS)];
     others.iter_mut().for_each(Agent::launch);
-    assert!(one.ok(&["operator", "grow", "-to", "3"]).starts_with("3 servers vote"));
+    assert!(one.ok(&["operator", "grow", "-to", "3"]).starts_with("3 voters"));
     one.ok(&["var", "put", "a", "k=v"]);
     let known = |agent: &Agent, addresses: [&str; 3]| {
         eventually(&format!("all are known at {addresses:?}"), || {
@@ -208,7 +208,7 @@ fn servers_that_move_are_the_same_servers() {
             addresses.iter().all(|address| peers.contains(&format!("{address}:4647"))).then_some(())
         });
     };
-    // One that follows, and the one that leads: two of three always know where each other is.
+    // Move a follower, then the leader. Two of the three can always reach each other.
     move_to(&lan, &mut others[0], "10.88.0.102", JOINS);
     known(&others[1], ["10.88.0.1", "10.88.0.102", "10.88.0.3"]);
     move_to(&lan, &mut one, "10.88.0.101", "server {\n  enabled = true\n}");
@@ -218,7 +218,7 @@ fn servers_that_move_are_the_same_servers() {
         assert_eq!(votes(server), (3, 0));
     }
 
-    // All at once: nobody is where another knows it, but for what their configuration says.
+    // Move all servers at once. Only the configured join address is still valid.
     let joins = JOINS.replace("10.88.0.1", "10.88.0.201");
     let [two, three] = &mut others;
     let mut servers = [&mut one, two, three];
@@ -233,7 +233,7 @@ fn servers_that_move_are_the_same_servers() {
         assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");
     }
 
-    // And where nobody's configuration says it, their owner does.
+    // Move them again with a stale configuration. The operator supplies an address.
     for server in &mut servers {
         server.kill();
     }
@@ -241,16 +241,16 @@ fn servers_that_move_are_the_same_servers() {
         move_to(&lan, server, &format!("10.88.0.{number}"), &joins);
     }
     for server in &servers[1..] {
-        // The port that Nomad's people know.
+        // Nomad's gossip port is accepted too.
         let join = ["server", "join", "10.88.0.211:4648"];
-        eventually("it looks there", || server.cli(&join).status.success().then_some(()));
+        eventually("the join is accepted", || server.cli(&join).status.success().then_some(()));
     }
     for server in &servers {
         known(server, ["10.88.0.211", "10.88.0.212", "10.88.0.213"]);
         assert_eq!(server.ok(&["var", "get", "-item", "k", "a"]), "v");
     }
 
-    // Or a file, the same on all, as Nomad's documentation has it.
+    // Or use the same `peers.json` on all servers, as Nomad's documentation describes.
     let peer = |number| {
         format!(
             r#"{{"id": "adf4238a-{number}", "address": "10.88.0.{number}:4647", "non_voter": false}}"#

@@ -1,4 +1,4 @@
-//! A server that answers and is not well: its disk is full.
+//! Tests of a server that is reachable but has a full disk.
 
 use super::cluster::three;
 use super::resize::leader;
@@ -10,7 +10,7 @@ fn a_leader_without_room_lets_another_lead() {
     let Some(lan) = super::harness::Lan::new("a_leader_without_room_lets_another_lead") else {
         return;
     };
-    // Before the servers: it goes after them.
+    // Declared before the servers, so that it is dropped after them.
     let disk = Disk::new();
     let mut servers = three(&lan);
     let small = &mut servers[1];
@@ -23,7 +23,7 @@ fn a_leader_without_room_lets_another_lead() {
     std::os::unix::fs::symlink(disk.path(), &data).unwrap();
     small.launch();
     let (address, small) = (servers[1].address.clone(), &servers[1]);
-    eventually("it leads", || {
+    eventually("the small server is the leader", || {
         let at = format!("{address}:4647");
         drop(servers[0].cli(&["operator", "raft", "transfer-leadership", "-peer-address", &at]));
         leader(small).filter(|leader| *leader == address)
@@ -31,11 +31,11 @@ fn a_leader_without_room_lets_another_lead() {
     servers[0].ok(&["var", "put", "a", "k=v"]);
 
     disk.fill();
-    eventually("another leads", || leader(&servers[0]).filter(|leader| *leader != address));
-    eventually("what is new is written", || {
+    eventually("another server is the leader", || leader(&servers[0]).filter(|leader| *leader != address));
+    eventually("writes succeed again", || {
         servers[2].cli(&["var", "put", "b", "k=v"]).status.success().then_some(())
     });
-    eventually("it is known why", || {
+    eventually("the health output names the cause", || {
         let health = servers[0].cli(&["operator", "autopilot", "health"]);
         let health = String::from_utf8_lossy(&health.stdout).into_owned();
         (health.contains("Healthy: false") && health.contains("is full")).then_some(())

@@ -1,4 +1,4 @@
-//! Allocations come, run, end and go.
+//! Allocations from placement to removal.
 
 use std::sync::Arc;
 
@@ -148,11 +148,11 @@ async fn news_is_folded_but_never_lost() {
     node.shutdown().await;
 }
 
-/// Waits until something outside the servers is so.
+/// Polls `condition` until it holds.
 pub(super) async fn until(what: &str, is: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     while !is() {
-        assert!(tokio::time::Instant::now() < deadline, "not so in time: {what}");
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
     }
 }

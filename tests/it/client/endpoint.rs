@@ -1,4 +1,4 @@
-//! What people ask of a node: signals, restarts, files, removal.
+//! The node's API: signals, restarts, files and garbage collection.
 
 use serde_json::json;
 use stead_client::ClientError;
@@ -74,7 +74,7 @@ async fn restarting_all_tasks_runs_prestart_again() {
     let up = servers.until(ID, "main runs", |a| !a.task_states["main"].started_at.is_never()).await;
     node.client.restart_all(ID).await.unwrap();
     let again = servers
-        .until(ID, "started over", |alloc| {
+        .until(ID, "restarted in order", |alloc| {
             alloc.task_states["main"].started_at > up.task_states["main"].started_at
         })
         .await;

@@ -1,4 +1,4 @@
-//! The node, with servers made of memory.
+//! Tests of the client against in-memory servers.
 
 mod alloc_lifecycle;
 mod endpoint;

@@ -1,4 +1,4 @@
-//! An agent goes away and another comes: tasks, states and directories are taken over. Real processes.
+//! Recovery of tasks, states and directories after an agent restart. Uses real processes.
 
 use std::path::Path;
 
@@ -51,18 +51,18 @@ async fn a_task_outlives_its_agent_and_its_end_is_learned() {
     until("the pid is written", || pid(dir.path()).is_some()).await;
     let first = pid(dir.path()).unwrap();
     node.shutdown().await;
-    assert!(Path::new(&format!("/proc/{first}")).exists(), "the task goes on");
+    assert!(Path::new(&format!("/proc/{first}")).exists(), "the task keeps running");
 
     let node = NodeUnderTest::start(&dir, &servers).await;
     let told = servers.world().updates;
-    servers.until(ID, "told again", |_| servers.world().updates > told || told > 1).await;
+    servers.until(ID, "reported again", |_| servers.world().updates > told || told > 1).await;
     assert_eq!(pid(dir.path()), Some(first));
     node.shutdown().await;
-    // It ends while nobody looks.
+    // The task exits while no agent is running.
     std::fs::write(dir.path().join("alloc").join(ID).join("alloc/data/go"), "").unwrap();
-    until("the task has ended", || !Path::new(&format!("/proc/{first}")).exists()).await;
+    until("the task has exited", || !Path::new(&format!("/proc/{first}")).exists()).await;
     let exited = dir.path().join("client/tasks").join(ID).join("main/exit.json");
-    until("its end is recorded", || exited.exists()).await;
+    until("its exit is recorded", || exited.exists()).await;
     let later = clock::unix_nanos();
 
     let node = NodeUnderTest::start(&dir, &servers).await;
@@ -95,7 +95,7 @@ async fn an_agent_that_is_killed_while_a_task_starts_has_a_successor_that_knows_
     servers.place(alloc(ID, JobType::Service, vec![waits()]));
     servers.until_status(ID, ClientStatus::Running).await;
     node.shutdown().await;
-    // What is on the disk when the task runs and nobody has noted it yet.
+    // Recreate the journal state in which the task runs but its start is not yet recorded.
     let journal = rusqlite::Connection::open(dir.path().join("client/client.db")).unwrap();
     let body: String = journal.query_row("SELECT body FROM task", [], |row| row.get(0)).unwrap();
     let mut row: serde_json::Value = serde_json::from_str(&body).unwrap();
@@ -107,7 +107,7 @@ async fn an_agent_that_is_killed_while_a_task_starts_has_a_successor_that_knows_
 
     let told = servers.world().updates;
     let node = NodeUnderTest::start(&dir, &servers).await;
-    let after = servers.until(ID, "told again", |_| servers.world().updates > told).await;
+    let after = servers.until(ID, "reported again", |_| servers.world().updates > told).await;
     assert_eq!(after.client_status, ClientStatus::Running);
     assert_eq!(events(&after, "main"), ["Received", "Task Setup", "Started"]);
     servers.stop(ID);
@@ -141,7 +141,7 @@ async fn a_task_that_was_lost_with_its_agent_runs_again() {
     let task = Task { restart_policy: RestartPolicy::default(), ..mock("main", json!({})) };
     servers.place(alloc(ID, JobType::Service, vec![task]));
     servers.until_status(ID, ClientStatus::Running).await;
-    // A mock task lives in the agent's memory, as any task does in the machine's when that is restarted.
+    // A mock task lives in the agent's memory, so stopping the agent simulates a reboot.
     node.shutdown().await;
     let node = NodeUnderTest::start(&dir, &servers).await;
     let again = servers
@@ -171,7 +171,7 @@ async fn what_belongs_to_no_allocation_is_removed_at_the_start() {
 async fn until(what: &str, is: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     while !is() {
-        assert!(tokio::time::Instant::now() < deadline, "not so in time: {what}");
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Servers in memory, and a node that asks them.
+//! In-memory servers, and a client that connects to them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use stead_model::{
 use stead_sys::tasks::Stop;
 use tokio::sync::watch;
 
-/// What the servers know.
+/// State of the servers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct World {
     pub(super) index: Index,
@@ -28,11 +28,11 @@ pub(super) struct World {
     pub(super) node: Option<Arc<Node>>,
     pub(super) registrations: usize,
     pub(super) updates: usize,
-    /// What tasks can learn, with the index of the last change.
+    /// Query results, each with the index of its last change.
     learned: Vec<(Question, Index, Told)>,
 }
 
-/// Servers in memory.
+/// In-memory implementation of `Upstream`.
 #[derive(Debug, Clone)]
 pub(super) struct Servers {
     world: watch::Sender<World>,
@@ -48,7 +48,7 @@ impl Servers {
         }
     }
 
-    /// Lets tasks learn something, whichever asks.
+    /// Sets the result of a query, for all tasks.
     pub(super) fn tell(&self, question: &Question, told: Told) {
         let question = of_anybody(question.clone());
         self.world.send_modify(|world| {
@@ -101,13 +101,13 @@ impl Servers {
         self.world.borrow().clone()
     }
 
-    /// The statuses an allocation went through.
+    /// Returns the statuses that an allocation went through.
     pub(super) fn statuses(&self, id: &str) -> Vec<ClientStatus> {
         let history = self.history.lock().unwrap();
         history.iter().filter(|(of, _)| of.as_str() == id).map(|(_, status)| *status).collect()
     }
 
-    /// Waits until the allocation is as `is` says.
+    /// Waits until the allocation satisfies `condition`.
     pub(super) async fn until(
         &self,
         id: &str,
@@ -130,7 +130,7 @@ impl Servers {
     }
 }
 
-/// The same question, whichever task asks it.
+/// Removes the task identity from a query.
 fn of_anybody(mut question: Question) -> Question {
     match &mut question {
         Question::Service(_) | Question::Services { .. } => {}
@@ -223,7 +223,8 @@ impl Upstream for Servers {
     }
 }
 
-/// A directory for a node. Nothing of the node is left when it goes, also when a test fails.
+/// Directory of a node. Dropping it stops the node's tasks and removes everything, even if the test
+/// fails.
 pub(super) struct Place {
     dir: tempfile::TempDir,
     cgroup_parent: String,
@@ -247,7 +248,7 @@ impl Place {
         }
     }
 
-    /// Every task whose records are still there.
+    /// Returns every task that still has a state directory.
     fn tasks(&self) -> Vec<(String, String, PathBuf)> {
         let below = |dir: &Path| -> Vec<PathBuf> {
             std::fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect()
@@ -296,7 +297,7 @@ fn drivers() -> Drivers {
     })
 }
 
-/// A node below a directory.
+/// A running client.
 pub(super) struct NodeUnderTest {
     pub(super) client: Local,
     running: Running,
@@ -323,8 +324,8 @@ impl NodeUnderTest {
     }
 }
 
-/// A task for the mock driver.
-#[expect(clippy::needless_pass_by_value, reason = "what `json!` makes is written in place")]
+/// Returns a task for the mock driver.
+#[expect(clippy::needless_pass_by_value, reason = "callers pass `json!` literals")]
 pub(super) fn mock(name: &str, config: serde_json::Value) -> Task {
     Task {
         name: name.to_owned(),
@@ -335,13 +336,13 @@ pub(super) fn mock(name: &str, config: serde_json::Value) -> Task {
     }
 }
 
-/// A shell script for the `raw_exec` driver.
+/// Returns a `raw_exec` task that runs a shell script.
 pub(super) fn script(name: &str, script: &str) -> Task {
     let config = json!({ "command": "/bin/sh", "args": ["-c", script] });
     Task { driver: "raw_exec".to_owned(), ..mock(name, config) }
 }
 
-/// An allocation of a group with these tasks, to be placed.
+/// Returns an allocation of a group with these tasks.
 pub(super) fn alloc(id: &str, kind: JobType, tasks: Vec<Task>) -> Allocation {
     let group = TaskGroup { name: "app".to_owned(), count: 1, tasks, ..TaskGroup::default() };
     let job = Job {
@@ -363,7 +364,7 @@ pub(super) fn alloc(id: &str, kind: JobType, tasks: Vec<Task>) -> Allocation {
     }
 }
 
-/// The types of a task's events.
+/// Returns the types of a task's events.
 pub(super) fn events(alloc: &Allocation, task: &str) -> Vec<String> {
     alloc.task_states[task].events.iter().map(|event| event.kind.clone()).collect()
 }

@@ -1,4 +1,5 @@
-//! Templates: a task starts when they are rendered, and hears of every change once. Real processes.
+//! Templates: a task starts once they are rendered, and is notified of each change once. Uses real
+//! processes.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -28,7 +29,7 @@ fn template(mode: &str, text: &str) -> Template {
     }
 }
 
-/// Writes what the file holds when it starts and after each SIGHUP.
+/// Returns a task that logs the rendered file at its start and on each SIGHUP.
 fn reads(template: Template) -> Task {
     let text = "cd ${NOMAD_TASK_DIR}; show() { echo \"$(cat app.conf)\" >> seen; }; trap show HUP; show; \
                 while :; do sleep 0.02; done";
@@ -84,7 +85,7 @@ async fn a_task_waits_for_what_its_template_needs_and_says_so() {
     node.shutdown().await;
 }
 
-/// What is told of a task that has ended reaches others, and not its files: its secrets would be on the disk.
+/// Checks that a dead task's files are not updated. Its secrets would end up on disk.
 async fn nothing_more_is_written(dir: &Place, servers: &Servers) {
     let other = "9b7f3c1e-2d0a-4c8f-8c55-1f0e6d2b7a33";
     servers.tell(&question(), value("three"));
@@ -186,7 +187,7 @@ async fn a_task_that_a_new_agent_starts_again_has_what_is_new() {
     node.shutdown().await;
     let end = task_dir(dir.path()).join("end");
     std::fs::write(&end, "").unwrap();
-    super::alloc_lifecycle::until("the task has ended", || !end.exists()).await;
+    super::alloc_lifecycle::until("the task has exited", || !end.exists()).await;
     servers.tell(&question(), value("two"));
     let node = NodeUnderTest::start(&dir, &servers).await;
     until_seen(dir.path(), "one\ntwo\n").await;
@@ -287,7 +288,7 @@ async fn an_instance_ends_when_the_tasks_that_are_sent_to_it_know() {
     servers.tell(&of_app, Told::Service(vec![found]));
     servers.until(instance, "listed", |alloc| !alloc.services.is_empty()).await;
 
-    // Its reader takes its time with each change.
+    // The consumer is slow to reload.
     let text = "{{ range nomadService \"app\" }}{{ .ID }}{{ end }}{{ len (nomadService \"app\") }}";
     let reload = ChangeScript {
         command: "/bin/sh".to_owned(),

@@ -1,4 +1,4 @@
-//! What the cluster gives to a task alone. Real processes, servers in memory.
+//! Workload identities and secrets. Uses real processes and in-memory servers.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::support::{NodeUnderTest, Place, Servers, alloc, events, script};
 
 const ID: &str = "3f0f6f1e-1f0c-4f0e-9d0b-5a6c7d8e9f00";
 
-/// What makes the tokens that the servers give.
+/// Signs tokens on behalf of the servers.
 struct Tokens {
     keyring: Keyring,
     root_key: RootKey,
@@ -39,7 +39,7 @@ impl Tokens {
     }
 }
 
-/// A task that writes down its token when it starts and after each SIGHUP.
+/// Returns a task that logs its token at its start and on each SIGHUP.
 fn with_identity() -> Task {
     let identity = WorkloadIdentity {
         name: "aws".to_owned(),
@@ -68,7 +68,7 @@ async fn a_task_keeps_its_token_as_long_as_that_is_good() {
     let node = NodeUnderTest::start(&dir, &servers).await;
     servers.place(alloc(ID, JobType::Service, vec![with_identity()]));
     until_written(&dir, &format!("{first}\n")).await;
-    // Neither another agent nor another start needs another one.
+    // Neither an agent restart nor a task restart replaces the token.
     tokens.give(&servers, "other", 3600);
     node.shutdown().await;
     let node = NodeUnderTest::start(&dir, &servers).await;

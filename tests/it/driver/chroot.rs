@@ -1,4 +1,4 @@
-//! `exec`: no image, the host's own programs in a root of read-only host directories.
+//! The `exec` driver: host programs in a root built from read-only host directories.
 
 use std::fs;
 
@@ -46,7 +46,7 @@ async fn root_needs_the_owners_consent() {
         let context = TaskContext { user: Some(user.into()), ..place.context() };
         let refused = place.try_start("exec", json!({"command": "/bin/true"}), context).await;
         let said = refused.unwrap_err().to_string();
-        assert!(said.contains(&format!("may not be `{user}`")), "{said}");
+        assert!(said.contains(&format!("running as user `{user}` is not allowed")), "{said}");
     }
     let place = Box_::with("x-root-yes", Settings { denied_users: vec![], ..Settings::default() });
     let context = TaskContext { user: Some("root".into()), ..place.context() };

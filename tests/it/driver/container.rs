@@ -1,4 +1,4 @@
-//! Containers from an image of busybox, made on the spot: no registry, no network.
+//! Containers from a busybox image built by the test, without a registry or network.
 
 use std::fs;
 use std::os::unix::fs::FileTypeExt as _;
@@ -21,12 +21,12 @@ pub(super) fn shell(script: &str) -> Value {
     json!({"image": "busybox", "command": "sh", "args": ["-c", script]})
 }
 
-/// Starts a shell script with the image's root.
+/// Starts a shell script in a container.
 async fn start(place: &Box_, script: &str) -> TaskHandle {
     place.start("docker", shell(script), context(place)).await
 }
 
-/// Runs a script to its end and returns what it wrote.
+/// Runs a container to completion and returns its stdout.
 pub(super) async fn output(place: &Box_, config: Value, context: TaskContext) -> String {
     let task = place.start("docker", config, context).await;
     let exit = within(task.wait()).await;
@@ -126,14 +126,15 @@ async fn devices_that_were_not_given_cannot_be_opened() {
         return;
     }
     let place = Box_::new("c-device");
-    // 1:11 is /dev/kmsg, 1:3 null: one on the list and one not.
+    // 1:11 is `/dev/kmsg`, which is not allowed, and 1:3 is `/dev/null`, which is.
     let script = "mknod /tmp/kmsg c 1 11 && head -c 1 /tmp/kmsg; echo kmsg $?; \
                   mknod /tmp/null c 1 3; echo x > /tmp/null; echo null $?; echo y > /dev/null && echo dev";
     let text = output(&place, shell(script), context(&place)).await;
     assert!(text.contains("kmsg 1") && text.contains("dev"), "{text}");
 }
 
-/// The flags of clone(2) are what the filter must look at; libcontainer 0.7 swaps two numbers there.
+/// The filter must check clone(2)'s flags. libcontainer 0.7 swaps the mask and value of that
+/// comparison.
 #[tokio::test]
 async fn clone_makes_processes_but_no_namespaces() {
     if !may_run("clone_makes_processes_but_no_namespaces") {
@@ -180,7 +181,7 @@ async fn users_come_from_the_image_or_the_task() {
     assert_eq!(text, expected);
     context.user = Some("nosuch".into());
     let refused = place.try_start("docker", shell("true"), context).await.unwrap_err().to_string();
-    assert_eq!(refused, "task web: no user `nosuch` in /etc/passwd");
+    assert_eq!(refused, "task web: user `nosuch` not found in /etc/passwd");
     place.assert_nothing_is_left();
 }
 
@@ -192,14 +193,14 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
     let place = Box_::new("c-fail");
     let config = json!({"image": "busybox", "command": "/no/such"});
     let refused = place.try_start("docker", config, context(&place)).await.unwrap_err();
-    assert_eq!(refused.to_string(), "task web: `/no/such` is no file in the container");
+    assert_eq!(refused.to_string(), "task web: `/no/such` does not exist in the container");
     place.assert_nothing_is_left();
     let mut missing = context(&place);
     if let Some(image) = &mut missing.image {
         image.layers = vec![place.path("nowhere")];
     }
     let refused = place.try_start("docker", shell("true"), missing).await.unwrap_err();
-    assert!(refused.to_string().contains("mount its image: "), "{refused}");
+    assert!(refused.to_string().contains("failed to mount the image: "), "{refused}");
     place.assert_nothing_is_left();
 }
 
@@ -279,7 +280,7 @@ async fn a_command_that_could_not_run_keeps_no_container_from_ending() {
     let task = start(&place, "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done").await;
     until("output", || place.log("stdout") == "up\n").await;
     let refused = within(task.exec(&request(&["no-such"]))).await.unwrap_err();
-    let expected = "task web: exec `no-such`: `no-such` is not in the container's PATH";
+    let expected = "task web: failed to exec `no-such`: `no-such` not found in the container's PATH";
     assert_eq!(refused.to_string(), expected);
     let cut_off = within(task.exec(&request(&["sleep", "1000"]))).await.unwrap();
     drop(cut_off);
@@ -302,7 +303,7 @@ async fn a_command_whose_agent_dies_while_it_starts_is_ended() {
         let given_up = tokio::time::timeout(std::time::Duration::from_millis(wait * 10), started);
         drop(given_up.await);
     }
-    until("no command is left", || task.stats().unwrap().pids.len() == 1).await;
+    until("the exec commands to exit", || task.stats().unwrap().pids.len() == 1).await;
     let left = fs::read_dir(task.stored().state).unwrap().map(|entry| entry.unwrap().file_name());
     let left: Vec<_> = left.filter(|name| name.to_str().unwrap().starts_with("exec-")).collect();
     assert!(left.is_empty(), "{left:?}");
@@ -328,7 +329,7 @@ async fn a_command_that_lost_its_parent_keeps_no_container_from_being_killed() {
     };
     let helper = nix::unistd::Pid::from_raw(parent().unwrap());
     nix::sys::signal::kill(helper, nix::sys::signal::Signal::SIGKILL).unwrap();
-    until("the orphan is ours", || parent() != Some(helper.as_raw())).await;
+    until("the orphan to be reparented", || parent() != Some(helper.as_raw())).await;
     within(task.kill()).await.unwrap();
     assert_eq!(within(task.wait()).await.signal, 9);
     drop(session);
@@ -360,7 +361,7 @@ async fn a_container_survives_its_shim_and_its_agent() {
         let task = task.clone();
         async move { task.wait().await }
     });
-    until("the shim's death", || !is_running(shim)).await;
+    until("the shim to exit", || !is_running(shim)).await;
     let mut session = within(task.exec(&request(&["touch", "/local/go"]))).await.unwrap();
     assert_eq!(collect(&mut session).await.2, 0);
     let exit = within(waiting).await.unwrap();
@@ -405,7 +406,7 @@ async fn volumes_are_shown_and_links_cannot_lead_out() {
     place.assert_nothing_is_left();
 }
 
-/// A directory of the host whose mounts others may follow.
+/// A host directory with shared mount propagation.
 struct SharedMount(std::path::PathBuf);
 
 impl SharedMount {
@@ -418,7 +419,7 @@ impl SharedMount {
         shared
     }
 
-    /// As when somebody plugs in a disk.
+    /// Simulates mounting a removable disk.
     fn plug_in(&self) {
         let (disk, none) = (self.0.join("disk"), None::<&str>);
         mount(Some("tmpfs"), &disk, Some("tmpfs"), MsFlags::empty(), none).unwrap();
@@ -429,7 +430,7 @@ impl SharedMount {
 impl Drop for SharedMount {
     fn drop(&mut self) {
         for path in [self.0.join("disk"), self.0.clone()] {
-            // The disk may not be there.
+            // The disk may not be mounted.
             umount2(&path, MntFlags::MNT_DETACH).unwrap_or_default();
         }
     }
@@ -449,7 +450,7 @@ async fn a_container_sees_disks_that_come_later_if_it_wants_to() {
     let path = media.0.display();
     config["volumes"] = json!([format!("{path}:/follows:rslave"), format!("{path}:/alone")]);
     let task = place.start("docker", config, context(&place)).await;
-    until("it looks", || place.log("stdout").contains("ready")).await;
+    until("the container to start", || place.log("stdout").contains("ready")).await;
     media.plug_in();
     assert_eq!(within(task.wait()).await.exit_code, 0);
     assert_eq!(place.log("stdout"), "ready\ncat");
@@ -473,7 +474,7 @@ async fn a_link_in_place_of_its_own_directory_shows_a_task_nothing_of_the_host()
     output(&place, config(script), context(&place)).await;
     let refused = place.try_start("docker", config("ls /local"), context(&place)).await;
     let said = refused.unwrap_err().to_string();
-    assert!(said.contains("show /local"), "{said}");
+    assert!(said.contains("failed to mount /local"), "{said}");
     place.assert_nothing_is_left();
 }
 
@@ -485,7 +486,7 @@ async fn a_disk_needs_the_owners_consent() {
     let is_disk = |entry: &fs::DirEntry| entry.file_type().unwrap().is_block_device();
     let mut disks = fs::read_dir("/dev").unwrap().map(Result::unwrap).filter(is_disk);
     let Some(disk) = disks.next() else {
-        eprintln!("skipped: a_disk_needs_the_owners_consent: this machine shows no disk");
+        eprintln!("skipped: block_devices_require_allow_privileged needs a block device");
         return;
     };
     let mut config = shell("true");
@@ -547,7 +548,7 @@ async fn an_init_of_ours_reaps_and_passes_signals_on() {
     );
     config["init"] = json!(true);
     let task = place.start("docker", config, context(&place)).await;
-    // And names nothing of the host.
+    // The init process's command line reveals no host paths.
     until("output", || place.log("stdout") == "2\ninit").await;
     task.signal(libc::SIGTERM).unwrap();
     let exit = within(task.wait()).await;

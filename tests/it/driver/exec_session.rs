@@ -1,4 +1,4 @@
-//! Commands run inside tasks, with and without a terminal.
+//! Exec sessions, with and without a terminal.
 
 use stead_driver::{ExecEvent, ExecRequest, ExecSession, TaskHandle, TerminalSize};
 
@@ -9,7 +9,7 @@ pub(super) fn request(words: &[&str]) -> ExecRequest {
     ExecRequest { command, ..ExecRequest::default() }
 }
 
-/// Everything until the end: output, errors, code.
+/// Reads a session to the end and returns its stdout, stderr and exit code.
 pub(super) async fn collect(session: &mut ExecSession) -> (String, String, i32) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     loop {
@@ -118,9 +118,9 @@ async fn a_dropped_session_kills_its_command() {
     let task = sleeper(&place).await;
     let before = task.stats().unwrap().pids.len();
     let session = within(task.exec(&request(&["sleep", "1000"]))).await.unwrap();
-    until("the command", || task.stats().unwrap().pids.len() > before).await;
+    until("the command to start", || task.stats().unwrap().pids.len() > before).await;
     drop(session);
-    until("its end", || task.stats().unwrap().pids.len() == before).await;
+    until("the command to exit", || task.stats().unwrap().pids.len() == before).await;
     within(task.destroy()).await.unwrap();
     place.assert_nothing_is_left();
 }

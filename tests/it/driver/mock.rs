@@ -1,4 +1,4 @@
-//! The pretended task, which needs neither root nor a shim.
+//! The mock driver, which needs neither root nor a shim.
 
 use std::time::Duration;
 

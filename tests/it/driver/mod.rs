@@ -1,10 +1,11 @@
-//! Real tasks through the real binary as shim. As root, with cgroups; skipped by name otherwise.
+//! Driver tests that run real tasks, with the real binary as the shim. They need root and cgroups,
+//! and are skipped otherwise.
 
 #![expect(
     clippy::unwrap_used,
     clippy::print_stderr,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail by panicking, say what they skip, and wait on tasks beside them"
+    reason = "test helpers panic on failure, print skipped tests and spawn tasks directly"
 )]
 
 mod chroot;

@@ -1,4 +1,5 @@
-//! `raw_exec` and all that it shares with the isolated drivers: shim, records, logs, recovery.
+//! `raw_exec`, and the parts it shares with the isolated drivers: shim, state files, logs and
+//! recovery.
 
 use std::fs;
 
@@ -31,7 +32,7 @@ async fn a_task_runs_writes_its_output_and_ends_with_its_code() {
     assert!(!exit.oom_killed);
     assert!(exit.finished_at >= task.started_at().unwrap());
     assert_eq!((place.log("stdout"), place.log("stderr")), ("out\n".into(), "err\n".into()));
-    assert_eq!(within(task.wait()).await, exit, "a second wait tells the same");
+    assert_eq!(within(task.wait()).await, exit, "a second wait returns the same result");
     within(task.destroy()).await.unwrap();
     within(task.destroy()).await.unwrap();
     place.assert_nothing_is_left();
@@ -54,19 +55,19 @@ async fn a_signal_reaches_the_task_and_is_told() {
 }
 
 #[tokio::test]
-#[expect(unsafe_code, reason = "signal(2) is unsafe because handlers are")]
+#[expect(unsafe_code, reason = "signal(2) is unsafe because it can install a handler")]
 async fn a_task_hears_signals_that_its_agent_ignores() {
     if !may_run("a_task_hears_signals_that_its_agent_ignores") {
         return;
     }
-    // SAFETY: no function of ours is set.
+    // SAFETY: sets `SIG_IGN`, not a handler function.
     unsafe { signal(Signal::SIGHUP, SigHandler::SigIgn) }.unwrap();
     let place = Box_::new("ignored");
     let task = place.script("grep SigIgn /proc/self/status").await;
     assert_eq!(within(task.wait()).await.exit_code, 0);
     let ignored = place.log("stdout");
     let ignored = u64::from_str_radix(ignored.split_whitespace().last().unwrap(), 16).unwrap();
-    // Those above belong to the C library.
+    // Signals above 31 are reserved by the C library.
     assert_eq!(ignored & 0x7fff_ffff, 0, "{ignored:x}");
     within(task.destroy()).await.unwrap();
     place.assert_nothing_is_left();
@@ -116,7 +117,7 @@ async fn an_unknown_command_is_refused_and_leaves_nothing() {
     let refused = place.try_start("raw_exec", json!({"command": "no-such"}), place.context()).await;
     let text = refused.unwrap_err().to_string();
     assert!(
-        text.contains("command `no-such` is neither in the task directory nor in PATH"),
+        text.contains("command `no-such` not found in the task directory or in PATH"),
         "{text}"
     );
     place.assert_nothing_is_left();
@@ -140,7 +141,7 @@ async fn environment_user_and_directory_are_as_told() {
     assert_eq!(exit.signal, 13, "SIGPIPE must not be ignored in tasks: {}", place.log("stderr"));
     let expected = format!("65534\n{}\nhello world\n0022\n", place.path("alloc/web").display());
     assert_eq!(place.log("stdout"), expected);
-    assert_eq!(place.log("stderr"), "again\n", "a task may open its own output again");
+    assert_eq!(place.log("stderr"), "again\n", "a task can reopen its own stderr");
     within(task.destroy()).await.unwrap();
 }
 
@@ -227,7 +228,7 @@ async fn a_task_whose_shim_died_first_is_told_exactly_when_the_agent_looks_later
     let pid = task.process().unwrap().pid;
     kill_shim(&task);
     fs::write(&go, "go\n").unwrap();
-    until("its end", || !is_running(pid)).await;
+    until("the task to exit", || !is_running(pid)).await;
     let exit = within(task.wait()).await;
     assert_eq!((exit.exit_code, exit.err), (9, None));
     within(task.destroy()).await.unwrap();
@@ -276,7 +277,7 @@ async fn a_task_in_another_boot_is_lost_and_said_so() {
     fs::remove_file(stored.state.join("exit.json")).unwrap();
     let task = within(place.driver("raw_exec").recover(stored)).await;
     let exit = within(task.wait()).await;
-    assert_eq!(exit.err.as_deref(), Some("the machine was restarted while the task ran"));
+    assert_eq!(exit.err.as_deref(), Some("the host rebooted while the task was running"));
     within(task.destroy()).await.unwrap();
     place.assert_nothing_is_left();
 }

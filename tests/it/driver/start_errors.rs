@@ -1,4 +1,4 @@
-//! Containers whose image, program and mounts do not fit each other: people are told what it is.
+//! Error messages for containers whose image, program and mounts are incompatible.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -14,13 +14,13 @@ async fn a_program_that_the_kernel_refuses_says_why() {
         return;
     }
     let mut foreign = fs::read("/bin/busybox").unwrap();
-    // `e_machine` of elf(5): a VAX.
+    // Sets `e_machine` (elf(5)) to VAX.
     foreign[18] = 75;
     let programs = [
-        (b"#!/bin/bash -e\n".to_vec(), 126, "its interpreter `/bin/bash` is not in the container"),
-        (b"#!/bin/sh\r\n".to_vec(), 126, "its lines end as on Windows"),
-        (fs::read("/bin/true").unwrap(), 126, "its dynamic loader"),
-        (foreign, 126, "no program for this processor"),
+        (b"#!/bin/bash -e\n".to_vec(), 126, "interpreter `/bin/bash` not found in the container"),
+        (b"#!/bin/sh\r\n".to_vec(), 126, "Windows (CRLF) line endings"),
+        (fs::read("/bin/true").unwrap(), 126, "dynamic loader not found"),
+        (foreign, 126, "not an executable for this architecture"),
         (b"echo the shell has it >&2".to_vec(), 0, "the shell has it"),
     ];
     for (program, code, said) in programs {
@@ -85,7 +85,7 @@ async fn a_mount_on_links_that_cannot_be_followed_is_named() {
         let context = context(&place);
         symlink(link, place.path("layers/base/local")).unwrap();
         let refused = place.try_start("docker", shell("true"), context).await.unwrap_err();
-        assert!(refused.to_string().contains("make a place to mount /local"), "{refused}");
+        assert!(refused.to_string().contains("failed to create mount point /local"), "{refused}");
         place.assert_nothing_is_left();
     }
 }
@@ -99,7 +99,7 @@ async fn what_cannot_be_mounted_or_set_is_named() {
         (
             "volumes",
             json!(["local:/srv/file"]),
-            "a directory at /srv/file: the container has a file",
+            "a directory at /srv/file: the path is a file",
         ),
         ("sysctl", json!({"kernel.shmfoo": "1"}), "kernel.shmfoo = 1"),
     ] {

@@ -1,4 +1,4 @@
-//! One task's surroundings: directories, a cgroup parent of its own, and the proof that nothing is left.
+//! Fixture for driver tests: task directories, a private parent cgroup and leak checks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,10 +11,10 @@ use stead_driver::{
     TaskHandle,
 };
 
-/// Nothing in these tests takes longer unless it hangs.
+/// Timeout for every wait. It is reached only if something hangs.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Says why a test does not run here.
+/// Returns whether the test can run, and prints the reason if it is skipped.
 pub(crate) fn may_run(test: &str) -> bool {
     if !nix::unistd::geteuid().is_root() {
         eprintln!("skipped: {test} needs root");
@@ -24,7 +24,7 @@ pub(crate) fn may_run(test: &str) -> bool {
     true
 }
 
-/// The directories of one allocation with one task, and the drivers.
+/// The drivers, and the directories of one allocation with one task.
 pub(crate) struct Box_ {
     dir: tempfile::TempDir,
     parent: String,
@@ -108,13 +108,13 @@ impl Box_ {
         within(driver.start(plan, context)).await
     }
 
-    /// A shell script as a `raw_exec` task.
+    /// Starts a shell script as a `raw_exec` task.
     pub(crate) async fn script(&self, script: &str) -> TaskHandle {
         let config = serde_json::json!({"command": "/bin/sh", "args": ["-c", script]});
         self.start("raw_exec", config, self.context()).await
     }
 
-    /// All of one stream, over its files.
+    /// Returns the contents of one stream across all its log files.
     pub(crate) fn log(&self, stream: &str) -> String {
         let mut text = String::new();
         for name in self.log_files(stream) {
@@ -137,7 +137,7 @@ impl Box_ {
         numbers.into_iter().map(|number| format!("{prefix}{number}")).collect()
     }
 
-    /// Directories of this box's cgroups that exist.
+    /// Returns this fixture's existing cgroup directories.
     pub(crate) fn cgroups(&self) -> Vec<PathBuf> {
         let leaf = self.parent.trim_matches('/');
         let mut roots = vec![PathBuf::from("/sys/fs/cgroup")];
@@ -149,17 +149,18 @@ impl Box_ {
             .collect()
     }
 
-    /// Nothing of the task but its logs.
+    /// Asserts that nothing remains of the task except its logs.
     pub(crate) fn assert_nothing_is_left(&self) {
-        assert_eq!(self.cgroups(), Vec::<PathBuf>::new(), "cgroups are left");
-        assert!(!self.path("state/web").exists(), "the state directory is left");
+        assert_eq!(self.cgroups(), Vec::<PathBuf>::new(), "cgroups leaked");
+        assert!(!self.path("state/web").exists(), "the state directory leaked");
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
         let here = self.dir.path().to_str().unwrap();
-        assert!(!mounts.contains(here), "mounts are left");
-        assert_eq!(self.processes(), Vec::<String>::new(), "processes are left");
+        assert!(!mounts.contains(here), "mounts leaked");
+        assert_eq!(self.processes(), Vec::<String>::new(), "processes leaked");
     }
 
-    /// Processes that name this box's directory: its shims.
+    /// Returns the command lines that mention this fixture's directory, which are those of its
+    /// shims.
     fn processes(&self) -> Vec<String> {
         let here = self.dir.path().to_str().unwrap().to_owned();
         fs::read_dir("/proc")
@@ -187,7 +188,7 @@ impl Box_ {
 }
 
 impl Drop for Box_ {
-    /// Also after a failed test: the shim removes the cgroup once its task is dead.
+    /// Kills leftover tasks, even after a failed test. The shim then removes the cgroup.
     fn drop(&mut self) {
         for _ in 0..500 {
             if self.cgroups().is_empty() && self.processes().is_empty() {
@@ -210,9 +211,9 @@ pub(crate) fn object(value: Value) -> Map<String, Value> {
     }
 }
 
-/// Fails instead of hanging.
+/// Awaits `future`, and panics after [`DEADLINE`].
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, future).await.expect("in time")
+    tokio::time::timeout(DEADLINE, future).await.expect("the operation finishes before the deadline")
 }
 
 /// Waits until `condition` holds.
@@ -222,23 +223,23 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "waited in vain: {what}");
+    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting for {what}");
 }
 
-/// Whether a process of that pid exists and is no zombie.
+/// Returns whether the process exists and is not a zombie.
 pub(crate) fn is_running(pid: i32) -> bool {
     fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat"))
         .is_ok_and(|stat| !stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('Z')))
 }
 
-/// An image of two layers: a static busybox under all its names, and a few files over it.
+/// Builds a two-layer image: a static busybox with applet symlinks, and a few files on top.
 pub(crate) fn image(place: &Box_) -> stead_driver::ImageRoot {
     let base = place.path("layers/base");
     drop(fs::remove_dir_all(place.path("layers")));
     for dir in ["bin", "etc", "tmp", "srv"] {
         fs::create_dir_all(base.join(dir)).unwrap();
     }
-    fs::copy("/bin/busybox", base.join("bin/busybox")).expect("the package busybox-static");
+    fs::copy("/bin/busybox", base.join("bin/busybox")).expect("the busybox-static package is installed");
     for name in
         "sh cat echo id sleep mknod dd head tail touch grep stat ls mount umount hostname tty stty true env ip unshare chroot od mkdir readlink kill"
             .split_whitespace()

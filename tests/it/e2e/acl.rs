@@ -1,4 +1,4 @@
-//! Access control of the real agent: who needs a token, and what it opens.
+//! ACL enforcement by a real agent.
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -16,14 +16,14 @@ fn told(out: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr))
 }
 
-/// What a command printed that must succeed.
+/// Asserts that the command succeeded, and returns its stdout.
 #[track_caller]
 fn good(out: &Output) -> String {
     assert!(out.status.success(), "{}", told(out));
     String::from_utf8(out.stdout.clone()).unwrap()
 }
 
-/// The secret of a token of one policy.
+/// Creates a policy and a token with that policy. Returns the token's secret.
 fn token(agent: &Agent, name: &str, rules: &str) -> String {
     let file = agent.job(&format!("{name}.hcl"), rules);
     let applied = good(&agent.as_root(&["acl", "policy", "apply", name, &file]));
@@ -33,7 +33,7 @@ fn token(agent: &Agent, name: &str, rules: &str) -> String {
     made["SecretID"].as_str().unwrap().to_owned()
 }
 
-/// The file of a job with one task, a script.
+/// Writes a job with one shell task, and returns the file's path.
 fn shell(agent: &Agent, name: &str, script: &str) -> String {
     let job = format!(
         r#"job "{name}" {{
@@ -61,7 +61,7 @@ fn root_needs_no_token_and_everybody_else_does() {
     let denied = agent.cli(&["job", "status"]);
     let said = told(&denied);
     assert!(!denied.status.success() && said.contains("403 (Permission denied)"), "{said}");
-    assert!(said.contains("hint: it needs `list-jobs` in namespace `default`"), "{said}");
+    assert!(said.contains("hint: requires `list-jobs` in namespace `default`"), "{said}");
     assert!(good(&agent.as_root(&["acl", "token", "self"])).contains("= management"));
 
     let server = agent.dir().join("data/server");
@@ -70,7 +70,7 @@ fn root_needs_no_token_and_everybody_else_does() {
     let secret = std::fs::read_to_string(file).unwrap();
     good(&agent.cli(&["node", "status", "-token", secret.trim()]));
 
-    // A tool that knows Nomad makes its own first token, once.
+    // Tools written for Nomad bootstrap their own token, which works once.
     assert!(good(&agent.cli(&["acl", "bootstrap"])).contains("Bootstrap Token"));
     let again = told(&agent.cli(&["acl", "bootstrap"]));
     let index = again.split("reset index: ").nth(1).and_then(|rest| rest.split(')').next());
@@ -120,7 +120,7 @@ job "intruder" {{
 }}"#
     );
     good(&agent.as_root(&["job", "run", "-detach", &agent.job("intruder.hcl", &job)]));
-    let said = eventually("it was answered", || {
+    let said = eventually("the task has received a response", || {
         let allocs = agent.as_root(&["operator", "api", "/v1/job/intruder/allocations"]).stdout;
         let allocs: Value = serde_json::from_slice(&allocs).ok()?;
         let alloc = allocs.get(0).filter(|alloc| alloc["ClientStatus"] == "complete")?;
@@ -130,7 +130,8 @@ job "intruder" {{
     assert!(good(&agent.cli(&["acl", "bootstrap"])).contains("Bootstrap Token"));
 }
 
-/// Runs a command as a browser does, which cannot send a token in a header.
+/// Runs `exec` as a browser does, sending the token in the first WebSocket message instead of a
+/// header.
 fn exec_in_browser(agent: &Agent, alloc: &str, token: &str) -> String {
     let address = agent.address().trim_start_matches("http://");
     let command = "%5B%22echo%22%2C%22in%20it%22%5D";
@@ -165,7 +166,7 @@ fn a_command_in_a_task_needs_the_right_to_run_it() {
     let allocs: Value = serde_json::from_str(&allocs).unwrap();
     let alloc = allocs[0]["ID"].as_str().unwrap();
 
-    // Nothing holds such a task in, so `write` alone is not enough.
+    // A `raw_exec` task has no isolation, so `write` alone is not enough.
     for (token, works) in [(&operator, true), (&writer, false), (&String::new(), false)] {
         let said = exec_in_browser(&agent, alloc, token);
         let echoed = said.contains("aW4gaXQK");
@@ -176,9 +177,9 @@ fn a_command_in_a_task_needs_the_right_to_run_it() {
     good(&agent.cli(&["job", "stop", "-purge", "-token", &writer, "web"]));
 }
 
-/// Runs a command that goes on until it is ended, and waits for its first words.
+/// Starts a streaming command and waits for its first output.
 fn listen(agent: &Agent, token: &str, args: &[&str]) -> std::process::Child {
-    eventually(&format!("{args:?} is heard"), || {
+    eventually(&format!("{args:?} produces output"), || {
         let mut listener = std::process::Command::new(env!("CARGO_BIN_EXE_stead"))
             .args(args)
             .env("NOMAD_ADDR", agent.address())
@@ -219,9 +220,9 @@ fn whoever_listens_hears_no_more_without_its_token() {
     let own = tokens.as_array().unwrap().iter().find(|token| token["Name"] == "reader").unwrap();
     good(&agent.as_root(&["acl", "token", "delete", own["AccessorID"].as_str().unwrap()]));
     for mut listener in listeners {
-        // It ends when there is nothing more to hear, or never.
+        // This blocks forever unless the agent closes the stream.
         let mut rest = Vec::new();
         listener.stdout.take().unwrap().read_to_end(&mut rest).unwrap();
-        assert!(!listener.wait().unwrap().success(), "it did not end by itself");
+        assert!(!listener.wait().unwrap().success(), "the stream must end with an error");
     }
 }

@@ -1,4 +1,4 @@
-//! Which jobs are taken, and what of a job stays as somebody else had set it.
+//! Job admission, and flags that preserve or inspect the registered job.
 
 use super::traffic::get;
 use super::{Agent, eventually, examples, free_port, is_root};
@@ -54,7 +54,7 @@ fn a_namespace_keeps_drivers_out_also_those_of_old_versions() {
     agent.ok(&["namespace", "apply", "team"]);
     let run = |driver: &str| {
         let file = agent.job("app.hcl", &job("team", "main", driver));
-        // Whatever the command line says, a job goes where its file says.
+        // The namespace in the job file takes precedence over the flag.
         agent.cli(&["job", "run", "-detach", "-namespace", "default", &file])
     };
     assert!(run("raw_exec").status.success() && run("exec").status.success());
@@ -160,7 +160,7 @@ job "plain" {{
     );
     agent.ok(&["job", "run", "-detach", &agent.job("plain.hcl", &text)]);
     let address = format!("127.0.0.1:{port}");
-    assert_eq!(eventually("it answers", || get(&address)), "on linux");
+    assert_eq!(eventually("the published port responds", || get(&address)), "on linux");
     let alloc = agent.alloc_with("plain", "running");
     let hosts = agent.ok(&["alloc", "exec", "-i=false", &alloc, "busybox", "cat", "/etc/hosts"]);
     assert!(hosts.contains(".1\thost.docker.internal"), "{hosts}");

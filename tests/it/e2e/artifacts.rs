@@ -1,4 +1,4 @@
-//! Files and archives that tasks find when they start: from a web server and a repository of the test's own.
+//! Artifact downloads from a local HTTP server and git daemon.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use super::{Agent, eventually, free_port, is_root};
 
 const SECRET: &str = "token-of-an-artifact-91c2e0";
 
-/// Makes everything that is served.
+/// Python script that generates the served files.
 const MAKE: &str = r##"
 import gzip, io, os, tarfile, zipfile
 def tar(name, how, files):
@@ -32,7 +32,7 @@ with open("tool", "w") as file:
     file.write("#!/bin/sh\ncd /local\ncat data/one data/bin/two three words page.txt repo/file\nexec sleep 600\n")
 "##;
 
-/// Serves the files of a directory; `tool` only to who has the secret. Counts what it is asked for.
+/// HTTP file server that counts requests. The file `tool` requires the secret in a header.
 struct Web {
     address: String,
     asked: Arc<AtomicUsize>,
@@ -44,7 +44,7 @@ impl Web {
         let address = format!("http://{}", listener.local_addr().unwrap());
         let asked = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&asked);
-        // It ends with the test's process.
+        // The thread is detached and exits with the test process.
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 counted.fetch_add(1, Ordering::Relaxed);
@@ -73,7 +73,7 @@ fn answer(mut stream: &TcpStream, dir: &Path) -> std::io::Result<()> {
     stream.write_all(&body)
 }
 
-/// A repository behind a real git daemon, which ends with this.
+/// A repository served by a real git daemon, which is killed on drop.
 struct Repository {
     daemon: Child,
     address: String,
@@ -104,7 +104,7 @@ impl Repository {
             git(&["tag", tag]);
         }
         let port = free_port();
-        // Not through `git`, which would start it as a child that outlives it.
+        // Run `git-daemon` directly: `git daemon` would spawn it as a child that survives the kill.
         let programs = Command::new("git").arg("--exec-path").output().unwrap().stdout;
         let programs = PathBuf::from(String::from_utf8(programs).unwrap().trim());
         let daemon = Command::new(programs.join("git-daemon"))
@@ -114,7 +114,7 @@ impl Repository {
             .spawn()
             .unwrap();
         let address = format!("127.0.0.1:{port}");
-        eventually("git answers", || TcpStream::connect(&address).ok());
+        eventually("the git daemon accepts connections", || TcpStream::connect(&address).ok());
         Self { daemon, address }
     }
 }
@@ -185,15 +185,15 @@ job "tool" {{
     let id = agent.alloc_with("tool", "running");
     let logs = || agent.ok(&["alloc", "logs", &id]);
     let all = "bzip2\nbzip2\nxz\ngzip\nreader from zip\ngit\n";
-    eventually("the task has read all of them", || (logs() == all).then_some(()));
+    eventually("the task has read all artifacts", || (logs() == all).then_some(()));
     let owned = agent.ok(&["alloc", "fs", &id, "reader/local/repo"]);
     assert!(owned.contains("file") && !owned.contains(".git"), "{owned}");
     assert_eq!(places(&agent, SECRET), Vec::<String>::new());
 
-    // They are fetched once, whoever restarts the task.
+    // Restarting the task does not download them again.
     let asked = web.asked.load(Ordering::Relaxed);
     agent.ok(&["alloc", "restart", &id]);
-    eventually("the task has read them again", || (logs() == [all, all].concat()).then_some(()));
+    eventually("the restarted task has read all artifacts", || (logs() == [all, all].concat()).then_some(()));
     assert_eq!((asked, web.asked.load(Ordering::Relaxed)), (6, 6));
     agent.ok(&["job", "stop", "-purge", "tool"]);
 }
@@ -210,13 +210,13 @@ fn what_cannot_be_had_is_told() {
     let url = &web.address;
     let zeros = "0".repeat(64);
     for (number, (source, options, told)) in [
-        (format!("{url}/none?key=hidden"), "", "/none\": the server answered 404 Not Found"),
-        (format!("{url}/tool"), "", "the server answered 403 Forbidden"),
-        (format!("{url}/words.gz"), &format!("checksum = \"sha256:{zeros}\""), "it adds up to"),
-        (format!("{url}/hostile.tar.gz"), "", "`../../stead-escaped` leads out of the archive"),
-        (format!("{url}/data.txz//four"), "", "nothing in the archive is called `four`"),
+        (format!("{url}/none?key=hidden"), "", "/none\": the server responded with 404 Not Found"),
+        (format!("{url}/tool"), "", "the server responded with 403 Forbidden"),
+        (format!("{url}/words.gz"), &format!("checksum = \"sha256:{zeros}\""), "checksum mismatch: got"),
+        (format!("{url}/hostile.tar.gz"), "", "`../../stead-escaped` escapes the destination"),
+        (format!("{url}/data.txz//four"), "", "no archive entry matches `four`"),
         ("http://127.0.0.1:1/x".to_owned(), "", "Connection refused"),
-        ("s3::https://s3.amazonaws.com/a/b".to_owned(), "", "nothing is fetched by `s3` here"),
+        ("s3::https://s3.amazonaws.com/a/b".to_owned(), "", "unsupported getter `s3`"),
     ]
     .into_iter()
     .enumerate()

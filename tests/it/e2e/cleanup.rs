@@ -1,4 +1,4 @@
-//! Nothing is left behind: not by what was just being stopped, and not by an agent with nothing left to run.
+//! Cleanup of mounts, bridges and processes when tasks or the agent stop.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use super::{Agent, eventually, free_port, is_root};
 
 const MANY: usize = 20;
 
-/// Tasks that take a moment to obey, each in a network of its own.
+/// Tasks that take half a second to exit, each in its own network namespace.
 const SLOW: &str = r#"
 job "slow" {
   type = "batch"
@@ -36,7 +36,8 @@ job "slow" {
 }
 "#;
 
-/// The directory for what must not outlive a boot, and the name of the bridge, found by an allocation's namespace.
+/// Returns the agent's runtime directory and bridge name, located through an allocation's network
+/// namespace.
 pub(super) fn runtime_dir(alloc: &str) -> (PathBuf, String) {
     let entries = |dir: &Path| {
         let entries = std::fs::read_dir(dir).into_iter().flatten();
@@ -44,7 +45,7 @@ pub(super) fn runtime_dir(alloc: &str) -> (PathBuf, String) {
     };
     let dirs = entries(Path::new("/run")).into_iter().flat_map(|dir| entries(&dir));
     let netns = dirs.into_iter().find(|dir| dir.join(alloc).exists());
-    let netns = netns.expect("its namespace is below /run");
+    let netns = netns.expect("the network namespace is under /run");
     let name = netns.file_name().unwrap().to_str().unwrap();
     (netns.parent().unwrap().to_owned(), name.strip_suffix("-netns").unwrap().to_owned())
 }
@@ -56,14 +57,14 @@ fn an_agent_that_is_told_to_stop_while_it_stops_many_tasks_leaves_nothing_of_the
     }
     let mut agent = Agent::with_bridge();
     agent.ok(&["job", "run", "-detach", &agent.job("slow.hcl", SLOW)]);
-    let running = eventually("all run", || {
+    let running = eventually("all allocations are running", || {
         let mut allocs = agent.allocs("slow");
         allocs.retain(|alloc| alloc["ClientStatus"] == "running");
         (allocs.len() == MANY).then_some(allocs)
     });
     let (dir, bridge) = runtime_dir(running[0]["ID"].as_str().unwrap());
     agent.ok(&["job", "stop", "-detach", "slow"]);
-    eventually("all are being stopped", || {
+    eventually("all allocations are stopping", || {
         let is_told = |alloc: &serde_json::Value| {
             let events = alloc["TaskStates"]["main"]["Events"].as_array();
             events.is_some_and(|events| events.iter().any(|event| event["Type"] == "Killing"))
@@ -103,19 +104,19 @@ job "deaf" {
     agent.ok(&["job", "run", "-detach", &agent.job("deaf.hcl", job)]);
     let alloc = agent.alloc_with("deaf", "running");
     let pid: u32 =
-        eventually("it is deaf", || agent.ok(&["alloc", "logs", &alloc]).trim().parse().ok());
+        eventually("the task ignores signals", || agent.ok(&["alloc", "logs", &alloc]).trim().parse().ok());
     agent.ok(&["job", "stop", "-detach", "deaf"]);
-    eventually("it was told", || {
+    eventually("the task has been signalled", || {
         agent.ok(&["alloc", "status", &alloc]).contains("Killing").then_some(())
     });
     agent.kill();
-    eventually("it is killed", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
+    eventually("the task is killed", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(()));
     agent.launch();
     assert_eq!(agent.alloc_with("deaf", "complete"), alloc);
     assert!(agent.ok(&["alloc", "status", &alloc]).contains("Exit Code: 137"));
 }
 
-/// An agent that keeps nothing, with its files in `dir`.
+/// Starts a `-dev` agent with its temporary files in `dir`.
 fn trial(dir: &Path, agent: &Agent, [http, rpc]: [u16; 2]) -> Child {
     let config = dir.join("trial.hcl");
     let text = format!(
@@ -157,11 +158,11 @@ job "left" {
         entries.filter(|path| path.is_dir()).collect::<Vec<_>>()
     };
     let mut first = trial(&dir, &agent, ports);
-    eventually("the job is taken", || {
+    eventually("the job is accepted", || {
         let run = agent.cli(&["job", "run", "-detach", "-address", &address, &job]);
         run.status.success().then_some(())
     });
-    let pid = eventually("its task runs", || {
+    let pid = eventually("the task is running", || {
         let allocs = std::fs::read_dir(trials().first()?.join("alloc")).ok()?;
         let mut pids = allocs.map(|alloc| alloc.unwrap().path().join("alloc/pid"));
         let text = std::fs::read_to_string(pids.next()?).ok()?;
@@ -172,7 +173,7 @@ job "left" {
     assert!(pid.exists() && trials().len() == 1);
 
     let mut second = trial(&dir, &agent, ports);
-    eventually("the next one is there", || {
+    eventually("the second dev agent is ready", || {
         agent.cli(&["node", "status", "-address", &address]).status.success().then_some(())
     });
     let log = std::fs::read_to_string(dir.join("trial.log")).unwrap();

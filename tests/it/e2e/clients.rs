@@ -1,10 +1,10 @@
-//! Clients that were written for Nomad, unmodified: its public Go SDK, and python-nomad.
+//! Compatibility with unmodified Nomad clients: the Go SDK and python-nomad.
 
 use std::process::{Command, Output};
 
 use super::{Agent, is_root};
 
-/// Whether a program is there; says so by name when not.
+/// Whether `program` is installed. If not, reports `test` as skipped.
 fn has(program: &str, test: &str) -> bool {
     let found = Command::new("sh")
         .args(["-c", &format!("command -v {program}")])

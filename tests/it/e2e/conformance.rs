@@ -1,4 +1,4 @@
-//! The recorded scenarios of Nomad's API and command line, driven against the real agent, and compared step by step.
+//! Replays the recorded Nomad API and CLI scenarios against a real agent and compares each step.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{Agent, is_root};
 
-/// What is compared. The others belong to resources of later versions (search, volumes) or to an operator's work with
+/// API sections that are compared. The others cover unimplemented resources or operations on
 /// several servers.
 const SECTIONS: &[&str] = &[
     "agent",
@@ -32,14 +32,14 @@ const SECTIONS: &[&str] = &[
     "node_drain",
 ];
 
-/// Sections of which only steps that begin so are compared.
+/// Sections of which only the steps with this prefix are compared.
 const PARTS: &[(&str, &str)] =
     &[("operator", "keyring-"), ("operator", "autopilot-"), ("operator", "raft-")];
 
-/// Differences that are meant, or known, each with its reason.
+/// Known differences from Nomad, each with its reason.
 const ALLOWED: &str = include_str!("conformance.allow.json");
 
-/// The folder with the scenario, or none; says so when it is not there.
+/// Returns the scenario directory, or reports a skip if it is missing.
 fn scenario() -> Option<PathBuf> {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/conformance");
     let root = std::env::var_os("STEAD_CONFORMANCE").map_or(beside, PathBuf::from).join("api");
@@ -54,7 +54,7 @@ fn text(out: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr))
 }
 
-/// The recorded steps in a directory that are compared: those of some sections, and parts of others.
+/// Returns the recorded steps in `dir` that are compared.
 fn steps(dir: &Path, sections: &[&str], parts: &[(&str, &str)]) -> Vec<PathBuf> {
     let is_compared = |path: &PathBuf| {
         let step: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
@@ -66,7 +66,7 @@ fn steps(dir: &Path, sections: &[&str], parts: &[(&str, &str)]) -> Vec<PathBuf> 
     fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).filter(is_compared).collect()
 }
 
-/// Copies them to a directory of their own.
+/// Copies the steps to a new directory.
 fn copy(steps: &[PathBuf], dir: &Path) {
     fs::create_dir(dir).unwrap();
     for path in steps {
@@ -74,7 +74,8 @@ fn copy(steps: &[PathBuf], dir: &Path) {
     }
 }
 
-/// Compares two recordings; `allowed` are our own differences, beside those of the machine.
+/// Compares two recordings. `allowed` lists stead's own differences, in addition to the
+/// host-specific ones.
 fn compare(api: &Path, agent: &Agent, allowed: &str, what: &str) {
     let (old, new) = (agent.dir().join("old"), agent.dir().join("new"));
     let mut rules: Vec<Value> = serde_json::from_str(allowed).unwrap();
@@ -96,7 +97,7 @@ fn compare(api: &Path, agent: &Agent, allowed: &str, what: &str) {
     assert!(compared.status.success(), "{}", different.join("\n"));
 }
 
-/// The client as Nomad's was.
+/// Client configuration under which Nomad was recorded.
 const AS_RECORDED: &str = r#"
 client {
   network_interface = "lo"
@@ -125,8 +126,8 @@ fn the_api_answers_as_nomad_did() {
     compare(&api, &agent, ALLOWED, "the API");
 }
 
-/// Sections of the scenario with access control, in the order in which they build on each other. Signing in with tokens
-/// of others belongs to a later version.
+/// Sections of the ACL scenario, in dependency order. Login with external identities is not
+/// implemented.
 const ACL_SECTIONS: &[&str] = &[
     "before",
     "bootstrap",
@@ -161,7 +162,7 @@ fn the_api_guards_what_nomads_does() {
     compare(&api, &agent, ACL_ALLOWED, "access control");
 }
 
-/// Sections of the command line's scenario. Its others belong to later versions.
+/// CLI sections that are compared. The others cover unimplemented features.
 const CLI_SECTIONS: &[&str] = &[
     "basics",
     "jobs",
@@ -176,7 +177,7 @@ const CLI_SECTIONS: &[&str] = &[
     "nodes",
 ];
 
-/// Commands of later versions and of Nomad Enterprise, by the words they begin with.
+/// Prefixes of unimplemented and Nomad Enterprise commands.
 const LATER: &[&str] = &[
     "acl",
     "alloc pause",
@@ -199,20 +200,20 @@ const LATER: &[&str] = &[
     "volume",
 ];
 
-/// So many commands are left.
+/// Number of commands that are compared.
 const COMMANDS: usize = 319;
 
 const CLI_ALLOWED: &str = include_str!("conformance.cli.allow.json");
 
-/// The same of those around access control.
+/// Prefixes of unimplemented ACL commands.
 const ACL_LATER: &[&str] = &["acl auth-method", "acl binding-rule", "login", "node intro", "ui"];
 
-/// So many of those are left.
+/// Number of ACL commands that are compared.
 const ACL_COMMANDS: usize = 44;
 
 const CLI_ACL_ALLOWED: &str = include_str!("conformance.cli.acl.allow.json");
 
-/// Removes what belongs to later versions from a recording; the names of what is left.
+/// Removes the unimplemented commands from a recording, and returns the names of the rest.
 fn without_later(dir: &Path, later: &[&str]) -> BTreeSet<String> {
     let mut kept = BTreeSet::new();
     let files: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|f| f.unwrap().path()).collect();
@@ -271,7 +272,7 @@ fn the_command_line_guards_what_nomads_does() {
     compare_commands(&api, &agent, recorded, CLI_ACL_ALLOWED, &text(&driven));
 }
 
-/// Compares what commands said with what Nomad's did, but for those of later versions.
+/// Compares the output of each implemented command with Nomad's.
 fn compare_commands(
     api: &Path,
     agent: &Agent,
@@ -288,7 +289,7 @@ fn compare_commands(
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap().split_once('-').unwrap().1;
         if kept.contains(name) {
-            // The program's own name.
+            // Adjust for the program name.
             let text = fs::read_to_string(&path).unwrap().replace("nomad ", "stead ");
             fs::write(old.join(path.file_name().unwrap()), text).unwrap();
         }

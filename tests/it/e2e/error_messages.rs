@@ -1,11 +1,11 @@
-//! What people are told when something goes wrong, and that looking at it leaves nothing.
+//! Error messages and hints that users see when jobs and commands fail.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
 use super::{Agent, eventually, is_root};
 
-/// A job with one task that is not started again when it fails.
+/// Returns a job with one task and no restart attempts.
 fn job(name: &str, kind: &str, driver: &str, script: &str) -> String {
     format!(
         r#"
@@ -83,8 +83,7 @@ fn a_finished_task_is_looked_at_by_the_name_of_its_job() {
     agent.alloc_with("once", "complete");
     assert_eq!(agent.ok(&["alloc", "logs", "-job", "once"]), "done\n");
     let out = agent.cli(&["alloc", "status", "once"]);
-    let expected = "No allocation(s) with prefix or id \"once\" found\n\
-                    hint: `once` is a job; its allocations are listed by `stead job allocs once`\n";
+    let expected = "No allocation(s) with prefix or id \"once\" found\nhint: `once` is a job; list its allocations with `stead job allocs once`\n";
     assert_eq!((out.status.code(), stderr(&out).as_str()), (Some(1), expected));
 }
 
@@ -103,7 +102,7 @@ fn the_last_lines_of_a_log_are_whole_also_when_it_is_followed() {
     agent.ok(&["job", "run", "-detach", &agent.job("talker.hcl", &text)]);
     let alloc = agent.alloc_with("talker", "running");
     let logs = ["alloc", "logs", "-stdout", "-tail", "-n", "1"];
-    eventually("both lines are there", || {
+    eventually("both lines are in the log", || {
         (agent.ok(&[&logs[..], &[&alloc]].concat()) == "two\n").then_some(())
     });
     let mut follower = Command::new(env!("CARGO_BIN_EXE_stead"))
@@ -118,11 +117,11 @@ fn the_last_lines_of_a_log_are_whole_also_when_it_is_followed() {
     std::fs::write(go, "").unwrap();
     assert_eq!(lines.next().unwrap().unwrap(), "three");
     agent.ok(&["job", "stop", "-detach", "talker"]);
-    assert!(lines.next().is_none(), "nothing more can come");
+    assert!(lines.next().is_none(), "the stream ends with the task");
     assert!(follower.wait().unwrap().success());
 }
 
-/// Dead processes that wait for the agent to look at them.
+/// Returns the agent's zombie child processes.
 fn zombies(agent: &Agent) -> Vec<String> {
     let threads = std::fs::read_dir(format!("/proc/{}/task", agent.pid())).unwrap().flatten();
     let children =
@@ -144,18 +143,18 @@ fn what_could_not_be_run_keeps_nothing_from_ending() {
     agent.ok(&["job", "run", "-detach", &agent.job("missing.hcl", &missing)]);
     let failed = agent.alloc_with("missing", "failed");
     let shown = agent.ok(&["alloc", "status", &failed]);
-    assert!(shown.contains("task main: `/no/such` is no file in the container\n"), "{shown}");
+    assert!(shown.contains("task main: `/no/such` does not exist in the container\n"), "{shown}");
     let text = job("app", "service", "exec", "trap 'exit 0' TERM; while :; do sleep 0.05; done");
     agent.ok(&["job", "run", "-detach", &agent.job("app.hcl", &text)]);
     let alloc = agent.alloc_with("app", "running");
     let out = agent.cli(&["alloc", "exec", &alloc, "no-such"]);
-    let expected = "failed to exec into task: task main: exec `no-such`: `no-such` is not in the container's PATH\n";
+    let expected = "failed to exec into task: task main: failed to exec `no-such`: `no-such` not found in the container's PATH\n";
     assert_eq!((out.status.code(), stderr(&out).as_str()), (Some(1), expected));
     agent.ok(&["job", "stop", "-detach", "app"]);
     agent.alloc_with("app", "complete");
     let shown = agent.ok(&["alloc", "status", &alloc]);
-    assert!(shown.contains("Exit Code: 0"), "it ended by itself: {shown}");
-    eventually("no dead process is left with the agent", || {
+    assert!(shown.contains("Exit Code: 0"), "the task exited cleanly: {shown}");
+    eventually("the agent has no zombie children", || {
         zombies(&agent).is_empty().then_some(())
     });
 }
@@ -181,7 +180,7 @@ server {
 }
 "#,
     );
-    let config = eventually("the scheduler has its settings", || {
+    let config = eventually("the scheduler configuration is applied", || {
         let config = agent.api("/v1/operator/scheduler/configuration")["SchedulerConfig"].clone();
         (config["SchedulerAlgorithm"] == "spread").then_some(config)
     });
@@ -212,7 +211,7 @@ fn habits_of_compose_are_answered_before_anything_runs() {
         .replace("config {\n", &format!("config {{\n        {config}"));
     let out = agent.cli(&["job", "plan", &agent.job("db.hcl", &text)]);
     let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), stderr(&out));
-    assert!(said.contains("volume \"dbdata\" is a directory of the allocation"), "{said}");
+    assert!(said.contains("volume \"dbdata\" is inside the allocation directory"), "{said}");
     assert!(said.contains("static = 8080") && !said.contains("local/x"), "{said}");
 }
 
@@ -230,5 +229,5 @@ fn no_job_answers_in_the_agents_place() {
     agent.ok(&["job", "run", "-detach", &agent.job("thief.hcl", &text)]);
     let alloc = agent.alloc_with("thief", "failed");
     let told = agent.ok(&["alloc", "status", &alloc]);
-    assert!(told.contains(port) && told.contains("held by"), "{told}");
+    assert!(told.contains(port) && told.contains("is in use by"), "{told}");
 }

@@ -1,5 +1,5 @@
-//! The examples, as they are, with one image that has all their programs: made of Debian packages where the examples name
-//! images of a registry.
+//! Runs the unmodified jobs in `examples/`, with one image built from Debian packages in place of
+//! their registry images.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,8 @@ use super::{Agent, eventually, is_root, readme_commands};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// The image, made once by each run in the place of the one before: what outlives all tests is never dropped.
+/// Builds the image once per test run, and returns the `image=…` variable. Statics are never
+/// dropped, so each run deletes the previous run's image.
 pub(super) fn image() -> &'static str {
     static IMAGE: OnceLock<String> = OnceLock::new();
     IMAGE.get_or_init(|| {
@@ -50,7 +51,8 @@ pub(super) fn example(name: &str) -> String {
     format!("{ROOT}/examples/{name}")
 }
 
-/// Replaces `app` again and again behind a web server, and kills the agent in the middle.
+/// Redeploys `app` repeatedly behind a reverse proxy, and kills the agent halfway. No request may
+/// fail.
 fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
     let mut agent = Agent::with_bridge();
     let app = |agent: &Agent, version: u32| {
@@ -66,7 +68,7 @@ fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
     run.push(&front);
     agent.ok(&run);
     let address = format!("127.0.0.1:{port}");
-    eventually("the web server answers", || get(&address));
+    eventually("the proxy responds", || get(&address));
     let mut late = Vec::new();
     let seen = during(&address, || {
         for version in 1..=times {
@@ -76,7 +78,7 @@ fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
             }
             app(&agent, version);
             late.push((body(version), healthy_since(&agent)));
-            eventually("the new version answers", || get(&address).filter(|b| *b == body(version)));
+            eventually("the new version responds", || get(&address).filter(|b| *b == body(version)));
         }
     });
     let (asked, failed) = (seen.asked, &seen.failed);
@@ -84,7 +86,7 @@ fn replace_behind(front: &str, settings: &[&str], port: u16, times: u32) {
     let late = late.iter().map(|(body, healthy)| seen.first[body].duration_since(*healthy));
     let mut late: Vec<_> = late.map(|late| late.as_millis()).collect();
     late.sort_unstable();
-    println!("ms from a healthy new instance to its first answer: {late:?}");
+    println!("ms from a new instance becoming healthy to its first response: {late:?}");
     assert!(failed.is_empty(), "of {asked}: {failed:#?}\n{}", agent.log());
 }
 
@@ -92,7 +94,7 @@ fn body(version: u32) -> String {
     format!("version {version}\n")
 }
 
-/// When the first instance of the newest version of `app` was healthy.
+/// Returns the time at which the first instance of the newest `app` version became healthy.
 fn healthy_since(agent: &Agent) -> Timestamp {
     let allocs = agent.allocs("app");
     let newest = allocs.iter().map(|alloc| alloc["JobVersion"].as_u64()).max();
@@ -131,7 +133,7 @@ fn nobody_notices_that_a_service_is_restarted() {
     agent.ok(&["job", "run", "-var", image(), "-var", "version=0", &example("app.hcl")]);
     agent.ok(&["job", "run", "-var", image(), "-var", "port=8084", &example("nginx.hcl")]);
     let address = "127.0.0.1:8084";
-    eventually("the web server answers", || get(address));
+    eventually("the proxy responds", || get(address));
     let seen = during(address, || {
         let said = agent.ok(&["job", "restart", "app"]);
         assert_eq!(said.matches("Restarting running tasks").count(), 2, "{said}");
@@ -143,7 +145,7 @@ fn nobody_notices_that_a_service_is_restarted() {
     assert!(seen.failed.is_empty(), "of {}: {:#?}\n{}", seen.asked, seen.failed, agent.log());
 }
 
-/// The instances that nginx knows, as its file names them.
+/// Returns the upstreams in nginx's rendered configuration.
 fn known(agent: &Agent) -> BTreeSet<String> {
     let alloc = agent.alloc_with("nginx", "running");
     let file = agent.dir().join(format!("data/alloc/{alloc}/nginx/local/nginx.conf"));
@@ -153,14 +155,15 @@ fn known(agent: &Agent) -> BTreeSet<String> {
     servers.filter(|rest| *rest != "{").map(str::to_owned).collect()
 }
 
-/// The instances that the servers list.
+/// Returns the instances in the service catalog.
 fn listed(agent: &Agent) -> BTreeSet<String> {
     let services = agent.api("/v1/service/app");
     let services = services.as_array().unwrap().iter();
     services.map(|s| format!("{}:{};", s["Address"].as_str().unwrap(), s["Port"])).collect()
 }
 
-/// Whether a replacement has come that far, with what nginx knew before it and its version.
+/// Whether a rollout has reached a step, given nginx's upstreams before the rollout and the new
+/// version.
 type Reached = fn(&Agent, &BTreeSet<String>, u32) -> bool;
 
 #[test]
@@ -174,23 +177,23 @@ fn an_agent_may_be_killed_at_any_step_of_a_replacement() {
         let job = example("app.hcl");
         agent.ok(&["job", "run", "-detach", "-var", image(), "-var", &version, &job]);
     };
-    // Until both are healthy: nginx is never without one.
+    // Wait until both instances are healthy, so that nginx always has an upstream.
     agent.ok(&["job", "run", "-var", image(), "-var", "version=0", &example("app.hcl")]);
     let front = example("nginx.hcl");
     agent.ok(&["job", "run", "-detach", "-var", image(), "-var", "port=8085", &front]);
     let address = "127.0.0.1:8085";
-    eventually("the web server answers", || get(address));
+    eventually("the proxy responds", || get(address));
 
     let steps: [(&str, Reached); 6] = [
         ("a new instance runs", |agent, _, version| {
             let is_new = |alloc: &serde_json::Value| alloc["JobVersion"] == version;
             agent.allocs("app").iter().any(|a| is_new(a) && a["ClientStatus"] == "running")
         }),
-        ("it is in the catalogue", |agent, before, _| !listed(agent).is_subset(before)),
-        ("it is in the file", |agent, before, _| !known(agent).is_subset(before)),
-        ("it is asked", |_, _, version| get("127.0.0.1:8085") == Some(body(version))),
-        ("an old one is out of the file", |agent, before, _| !known(agent).is_superset(before)),
-        ("an old one ended", |agent, _, version| {
+        ("the new instance is in the catalog", |agent, before, _| !listed(agent).is_subset(before)),
+        ("the new instance is in nginx.conf", |agent, before, _| !known(agent).is_subset(before)),
+        ("the new instance serves requests", |_, _, version| get("127.0.0.1:8085") == Some(body(version))),
+        ("an old instance is removed from nginx.conf", |agent, before, _| !known(agent).is_superset(before)),
+        ("an old instance has stopped", |agent, _, version| {
             let is_last = |alloc: &serde_json::Value| alloc["JobVersion"] == version - 1;
             agent.allocs("app").iter().any(|a| is_last(a) && a["ClientStatus"] == "complete")
         }),
@@ -203,11 +206,12 @@ fn an_agent_may_be_killed_at_any_step_of_a_replacement() {
             println!("{} killed when {name}", Timestamp::now());
             agent.kill();
             agent.launch();
-            eventually("all are replaced", || {
+            eventually("all instances are replaced", || {
                 let allocs = agent.allocs("app");
                 let mut run = allocs.iter().filter(|alloc| alloc["ClientStatus"] == "running");
                 let all_new = run.clone().count() == 2 && run.all(|a| a["JobVersion"] == version);
-                // Not "none of before": a new one may be given the port of an old one.
+                // Compare with the catalog rather than with `before`, because a new instance may
+                // reuse an old port.
                 (all_new && known(&agent) == listed(&agent)).then_some(())
             });
         }
@@ -225,7 +229,7 @@ fn redis_waits_for_its_password_which_is_found_nowhere_else() {
     }
     let agent = Agent::with_bridge();
     agent.ok(&["job", "run", "-detach", "-var", image(), &example("redis.hcl")]);
-    eventually("it says what it waits for", || {
+    eventually("the status names the missing variable", || {
         let status =
             agent.ok(&["alloc", "status", "-verbose", &agent.alloc_with("redis", "pending")]);
         status.contains("nomad/jobs/redis").then_some(())
@@ -240,7 +244,7 @@ fn redis_waits_for_its_password_which_is_found_nowhere_else() {
             .unwrap();
         String::from_utf8(asked.stdout).unwrap()
     };
-    eventually("redis answers", || (ping(PASSWORD) == "PONG\n").then_some(()));
+    eventually("redis responds", || (ping(PASSWORD) == "PONG\n").then_some(()));
     assert!(ping("wrong").contains("NOAUTH"));
 
     let seen = [
@@ -252,7 +256,7 @@ fn redis_waits_for_its_password_which_is_found_nowhere_else() {
         String::from_utf8_lossy(&Command::new("ps").arg("axeww").output().unwrap().stdout).into(),
     ];
     assert!(seen.iter().all(|text| !text.contains(PASSWORD)));
-    // Nor on the disk: a task's secrets are in memory, which is another file system.
+    // The password is not on disk either: the secrets directory is a separate tmpfs.
     let found = Command::new("grep")
         .args(["-r", "-l", "-a", "--devices=skip", PASSWORD])
         .args(on_disk(&agent.dir().join("data")))
@@ -261,7 +265,7 @@ fn redis_waits_for_its_password_which_is_found_nowhere_else() {
     assert_eq!(String::from_utf8_lossy(&found.stdout), "");
 }
 
-/// The files below a directory that are on its own file system.
+/// Returns the files under `dir`, without crossing into other filesystems.
 fn on_disk(dir: &Path) -> Vec<PathBuf> {
     let found = Command::new("find").arg(dir).args(["-xdev", "-type", "f"]).output().unwrap();
     let files: Vec<PathBuf> =

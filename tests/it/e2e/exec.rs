@@ -1,4 +1,4 @@
-//! Commands that people run in tasks.
+//! `alloc exec` sessions and followed logs.
 
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
@@ -19,7 +19,7 @@ job "sleeper" {
 }
 "#;
 
-/// An agent and an allocation that does nothing.
+/// Starts an agent with one idle allocation, and returns both.
 fn sleeper() -> (Agent, String) {
     let agent = Agent::start();
     agent.ok(&["job", "run", "-detach", &agent.job("sleeper.hcl", SLEEPER)]);
@@ -54,7 +54,7 @@ fn a_command_ends_when_whoever_asked_for_it_has_gone() {
     assert!(std::path::Path::new(&process).exists());
     asker.kill().unwrap();
     asker.wait().unwrap();
-    eventually("the command ended", || (!std::path::Path::new(&process).exists()).then_some(()));
+    eventually("the command has exited", || (!std::path::Path::new(&process).exists()).then_some(()));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_command_may_answer_while_it_is_still_being_told() {
         return;
     }
     let (agent, alloc) = sleeper();
-    // More than all the buffers on the way hold.
+    // Larger than all buffers along the path combined.
     let sent: Vec<u8> = (0..4_u32 << 20).flat_map(u32::to_le_bytes).collect();
     let mut asker = session(&agent, &["-t=false", &alloc, "cat"]).spawn().unwrap();
     let mut input = asker.stdin.take().unwrap();
@@ -74,7 +74,7 @@ fn a_command_may_answer_while_it_is_still_being_told() {
         });
         asker.wait_with_output().unwrap()
     });
-    assert!(said.status.success() && said.stdout == sent, "{} bytes came back", said.stdout.len());
+    assert!(said.status.success() && said.stdout == sent, "received {} bytes", said.stdout.len());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The README's first command, as it is, with the binary of this build.
+//! Runs the README's quick start with the binary under test.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ fn the_first_job_of_the_readme_runs_and_leaves_nothing() {
         return;
     }
     let root = env!("CARGO_MANIFEST_DIR");
-    // It uses examples/first-job.hcl and examples/image.sh.
+    // The script uses `examples/first-job.hcl` and `examples/image.sh`.
     let out = Command::new("bash")
         .arg(format!("{root}/examples/first-job.sh"))
         .env("STEAD", env!("CARGO_BIN_EXE_stead"))
@@ -30,7 +30,7 @@ fn the_readme_names_commands_and_files_that_exist() {
     for file in
         ["examples/first-job.sh", "examples/first-job.hcl", "tests/run.sh", ".ci/run", ".ci/fix"]
     {
-        assert!(readme.contains(file), "{file} is not named");
+        assert!(readme.contains(file), "the README does not mention {file}");
         assert!(std::path::Path::new(root).join(file).exists(), "{file} does not exist");
     }
     let commands = readme.lines().filter(|line| line.starts_with("stead "));

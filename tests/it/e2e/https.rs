@@ -1,4 +1,4 @@
-//! The API over TLS, with certificates that stead makes.
+//! The HTTPS API, with certificates from `stead tls`.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -19,7 +19,7 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
     };
     make(&["ca", "create"]);
     let again = stead(files.path(), &["tls", "ca", "create"]);
-    assert!(String::from_utf8_lossy(&again.stderr).contains("is there already"));
+    assert!(String::from_utf8_lossy(&again.stderr).contains("already exists"));
     make(&["cert", "create", "-server"]);
     make(&["cert", "create", "-cli"]);
     let shown = stead(files.path(), &["tls", "cert", "info", "global-server-nomad.pem"]);
@@ -41,7 +41,7 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
     let shown = ["-client-cert", &own, "-client-key", &own_key];
     let told = ask(&shown);
     assert!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
-    assert!(!ask(&[]).status.success(), "whoever shows no certificate is refused");
+    assert!(!ask(&[]).status.success(), "a client without a certificate is rejected");
     let curl = Command::new("curl")
         .args(["-sS", "--cacert", &ca, "--cert", &own, "--key", &own_key])
         .arg(format!("{address}/v1/status/leader"))
@@ -50,11 +50,11 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
     assert!(curl.status.success(), "{}", String::from_utf8_lossy(&curl.stderr));
 
     let renamed = [&shown[..], &["-tls-server-name", "new.example"]].concat();
-    assert!(!ask(&renamed).status.success(), "the certificate has no such name");
+    assert!(!ask(&renamed).status.success(), "the certificate does not cover this name");
     std::fs::remove_file(&cert).unwrap();
     std::fs::remove_file(&key).unwrap();
     make(&["cert", "create", "-server", "-additional-dnsname", "new.example"]);
-    eventually("the new certificate is shown", || ask(&renamed).status.success().then_some(()));
+    eventually("the new certificate is served", || ask(&renamed).status.success().then_some(()));
 
     let (old, old_key) = (file("old.crt"), file("old.key"));
     std::fs::rename(&own, &old).unwrap();
@@ -65,7 +65,7 @@ fn the_api_speaks_tls_and_takes_a_new_certificate_without_a_restart() {
     make(&["ca", "create"]);
     make(&["cert", "create", "-server"]);
     make(&["cert", "create", "-cli"]);
-    eventually("the new authority counts", || ask(&shown).status.success().then_some(()));
+    eventually("the new CA is trusted", || ask(&shown).status.success().then_some(()));
     let of_before = ask(&["-client-cert", &old, "-client-key", &old_key]);
-    assert!(!of_before.status.success(), "the old one does not");
+    assert!(!of_before.status.success(), "the old CA is no longer trusted");
 }

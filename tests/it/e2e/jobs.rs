@@ -1,4 +1,5 @@
-//! Jobs over the command line: run, look, change, stop; and what is said when it cannot be.
+//! Running, inspecting, updating and stopping jobs through the CLI, and the errors for invalid
+//! jobs.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -45,7 +46,7 @@ fn a_job_runs_is_looked_at_and_stops() {
     eventually("the greeting is in the log", || {
         agent.ok(&["alloc", "logs", "-stdout", &alloc]).contains("hello main").then_some(())
     });
-    eventually("the error is in the other log", || {
+    eventually("the error is in the stderr log", || {
         (agent.cli(&["alloc", "logs", "-stderr", &alloc]).stdout == b"err\n").then_some(())
     });
     let status = agent.ok(&["alloc", "status", &alloc]);
@@ -70,7 +71,7 @@ fn a_job_runs_is_looked_at_and_stops() {
     agent.alloc_with("sleeper", "complete");
     assert!(agent.ok(&["job", "status", "sleeper"]).contains("dead (stopped)"));
     let page = agent.ok(&["eval", "list", "-per-page", "100", "-per-page=1"]);
-    assert!(page.contains("-page-token"), "the last of equal flags counts: {page}");
+    assert!(page.contains("-page-token"), "the last occurrence of a flag wins: {page}");
 }
 
 fn alloc_job(agent: &Agent) -> String {
@@ -126,7 +127,7 @@ fn what_cannot_be_placed_says_why_and_starts_when_there_is_room() {
     let out = agent.cli(&["job", "run", &agent.job("waiter.hcl", &with_port("waiter"))]);
     let shown = String::from_utf8_lossy(&out.stdout).into_owned();
     assert_eq!(out.status.code(), Some(2), "{shown}{}", String::from_utf8_lossy(&out.stderr));
-    assert!(shown.contains("http") && shown.contains("holder"), "the holder is named: {shown}");
+    assert!(shown.contains("http") && shown.contains("holder"), "the output names the job that has the port: {shown}");
     agent.ok(&["job", "stop", "-detach", "holder"]);
     agent.alloc_with("waiter", "running");
 }
@@ -181,7 +182,7 @@ job "named" {
     assert_eq!(agent.ok(&["alloc", "logs", &alloc]), "named-0\n");
 }
 
-/// As job files had them before Nomad 0.12: ports belong to tasks, and the driver says where they lead.
+/// Uses the syntax from before Nomad 0.12: ports in the task's `resources`, mapped by `port_map`.
 #[test]
 fn ports_of_a_task_are_published() {
     if !is_root("ports_of_a_task_are_published") {
@@ -219,7 +220,7 @@ job "old" {{
         image().trim_start_matches("image=")
     );
     agent.ok(&["job", "run", "-detach", &agent.job("old.hcl", &text)]);
-    eventually("the published port answers", || {
+    eventually("the published port responds", || {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
@@ -238,7 +239,7 @@ fn who_asks_for_cores_has_them_alone() {
         return;
     }
     if std::thread::available_parallelism().unwrap().get() < 2 {
-        eprintln!("skipped: who_asks_for_cores_has_them_alone needs two cores");
+        eprintln!("skipped: reserved_cores_are_exclusive needs two cores");
         return;
     }
     let agent = Agent::start();
@@ -257,13 +258,13 @@ fn who_asks_for_cores_has_them_alone() {
     assert_ne!(own, all);
     agent.ok(&["job", "run", "-detach", &agent.job("after.hcl", &named("after"))]);
     for other in ["before", "after"] {
-        eventually("the others are kept off it", || {
+        eventually("other tasks are moved off the reserved core", || {
             let left = cores_of(other);
             (left != all && left != own).then_some(())
         });
     }
     agent.ok(&["job", "stop", "-detach", "owner"]);
-    eventually("the others have it again", || (cores_of("after") == all).then_some(()));
+    eventually("other tasks get the core back", || (cores_of("after") == all).then_some(()));
 }
 
 #[test]

@@ -1,5 +1,7 @@
-//! The agent is killed right after each step that it writes down, on the way up and on the way down. The next one goes on
-//! from there: with the same process if there was one, never with two, and in the end with nothing.
+//! Kills the agent after each commit to `client.db` while a task starts and while it stops.
+//!
+//! The restarted agent must reattach to the existing process, never start a duplicate, and leave
+//! nothing behind.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +11,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::{Agent, eventually, examples, is_root};
 
-/// What a task runs in.
+/// Driver and network settings of the task under test.
 struct Way {
     driver: &'static str,
     network: &'static str,
@@ -36,7 +38,7 @@ job "killed" {
 
 const SLEEP: &str = "command = \"/bin/sleep\"\n args = [\"WORD\"]";
 
-/// Counts what an agent writes down, as another reader of the file sees it.
+/// Counts the agent's commits through a read-only connection to its database.
 struct Journal {
     file: Connection,
     version: i64,
@@ -53,9 +55,10 @@ impl Journal {
         journal
     }
 
-    /// How many transactions there were.
+    /// Returns the number of commits observed so far.
     fn look(&mut self) -> usize {
-        // It changes with every commit of somebody else (sqlite.org/pragma.html#pragma_data_version).
+        // The value changes whenever another connection commits
+        // (sqlite.org/pragma.html#pragma_data_version).
         let version = self.file.query_row("PRAGMA data_version", [], |row| row.get(0)).unwrap();
         self.seen += usize::from(version != self.version);
         self.version = version;
@@ -63,8 +66,8 @@ impl Journal {
     }
 }
 
-/// Does something, and kills the agent once it has written down `step` things. Tells whether it came to that before all was
-/// `over`; it is killed then, too.
+/// Runs `act`, and kills the agent after `step` commits or once `is_done` holds. Returns whether
+/// `step` commits were reached.
 fn killed_at(
     agent: &mut Agent,
     step: usize,
@@ -77,7 +80,7 @@ fn killed_at(
     let pid = nix::unistd::Pid::from_raw(agent.pid().try_into().unwrap());
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            // Asking takes far longer than a step.
+            // An API query takes far longer than a commit, so it runs on its own thread.
             while !is_killed.load(Ordering::Relaxed) && !over(agent) {
                 std::hint::spin_loop();
             }
@@ -91,7 +94,7 @@ fn killed_at(
     journal.look() >= step
 }
 
-/// The processes that were started with this last word.
+/// Returns the processes whose last argument is `word`.
 fn processes(word: &str) -> BTreeSet<String> {
     let all = std::fs::read_dir("/proc").unwrap().map(|entry| entry.unwrap().path());
     let is_it = |dir: &Path| {
@@ -103,7 +106,7 @@ fn processes(word: &str) -> BTreeSet<String> {
     all.filter(|dir| is_it(dir)).map(|dir| dir.display().to_string()).collect()
 }
 
-/// What there is anywhere with this allocation's id in its name.
+/// Returns the mounts, files and cgroups whose names contain the allocation ID.
 fn traces(agent: &Agent, alloc: &str) -> Vec<String> {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
     let mounts = mounts.lines().filter(|line| line.contains(alloc)).map(str::to_owned);
@@ -128,7 +131,7 @@ fn at_every_step(way: &Way) {
             .replace("DRIVER", way.driver)
             .replace("CONFIG", &way.config.replace("WORD", &word));
         let file = agent.job("killed.hcl", &text);
-        // Its answer may never come.
+        // The agent may be killed before it responds.
         let one = |agent: &Agent, status: &str| {
             let told = agent.cli(&["operator", "api", "/v1/job/killed/allocations"]).stdout;
             let told: serde_json::Value = serde_json::from_slice(&told).ok()?;
@@ -139,8 +142,8 @@ fn at_every_step(way: &Way) {
         up &= killed_at(&mut agent, step, run, |agent| one(agent, "running").is_some());
         let before = processes(&word);
         agent.launch();
-        let alloc = eventually("it runs", || one(&agent, "running"));
-        let after = eventually("there is its process", || {
+        let alloc = eventually("the allocation is running", || one(&agent, "running"));
+        let after = eventually("the task's process exists", || {
             Some(processes(&word)).filter(|found| !found.is_empty())
         });
         assert_eq!(after.len(), 1, "step {step}: {after:?}");
@@ -150,13 +153,13 @@ fn at_every_step(way: &Way) {
         let stop = |agent: &Agent| drop(agent.ok(&["job", "stop", "-detach", "killed"]));
         down &= killed_at(&mut agent, step, stop, |agent| one(agent, "complete").is_some());
         agent.launch();
-        eventually("it is over", || one(&agent, "complete"));
+        eventually("the allocation is complete", || one(&agent, "complete"));
         assert_eq!(processes(&word), BTreeSet::new(), "step {step}");
         agent.ok(&["job", "stop", "-purge", "-detach", "killed"]);
         allocs.insert(alloc);
         if !up && !down {
             println!("{} steps", step - 1);
-            assert!(step > 3, "the agent wrote too little to be killed at");
+            assert!(step > 3, "too few commits were observed for a meaningful test");
             break;
         }
     }

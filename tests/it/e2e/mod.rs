@@ -1,5 +1,6 @@
-//! The real binary, run as a user runs it: an agent of its own for each test, jobs over the command line.
-//! As root: containers, namespaces and cgroups are real.
+//! End-to-end tests that drive the real binary through the CLI, with one agent per test.
+//!
+//! Most need root, because they create real containers, namespaces and cgroups.
 
 mod acl;
 mod admission;
@@ -37,10 +38,10 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// How long anything may take before a test gives up.
+/// Deadline for any condition that a test waits on.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Whether this process may make containers; says so by name when not.
+/// Whether the process is root. If not, reports `test` as skipped.
 pub(crate) fn is_root(test: &str) -> bool {
     let root = nix::unistd::geteuid().is_root();
     if !root {
@@ -49,32 +50,32 @@ pub(crate) fn is_root(test: &str) -> bool {
     root
 }
 
-/// Waits until `check` gives something.
+/// Polls `check` until it returns a value. Panics with `condition` after the deadline.
 pub(crate) fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
         if let Some(value) = check() {
             return value;
         }
-        assert!(Instant::now() < deadline, "{what}: not within {PATIENCE:?}");
+        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until {what}");
         std::thread::yield_now();
-        // A condition of another process: there is nothing to be woken by.
+        // The condition depends on another process, so it has to be polled.
         std::thread::park_timeout(Duration::from_millis(10));
     }
 }
 
-/// An agent that ends, with all that it runs, when it goes out of scope.
+/// An agent process. Dropping it stops its jobs and the agent.
 pub(crate) struct Agent {
     dir: TempDir,
     child: Option<Child>,
     address: String,
-    /// Its binary. Another one may take its place the next time it starts.
+    /// Binary used for the next start. Upgrade tests replace it.
     pub(crate) program: PathBuf,
 }
 
 static PORT: AtomicU16 = AtomicU16::new(0);
 
-/// The lines of a chapter of the README that are typed.
+/// Returns the lines of the first shell block in a README section.
 pub(crate) fn readme_commands(chapter: &str) -> Vec<String> {
     let readme =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
@@ -83,7 +84,7 @@ pub(crate) fn readme_commands(chapter: &str) -> Vec<String> {
     block.split_once("```").unwrap().0.lines().map(str::to_owned).collect()
 }
 
-/// A port nobody listens on at the moment, never the same twice in this process, and none that a job is given.
+/// Returns an unused port that is unique within this process and outside the dynamic port range.
 pub(crate) fn free_port() -> u16 {
     let first = 10_000 + u16::try_from(std::process::id() % 100).unwrap() * 20;
     loop {
@@ -94,8 +95,8 @@ pub(crate) fn free_port() -> u16 {
     }
 }
 
-/// Configuration that gives an agent ports for its jobs that no other agent of this machine gives to its own: each believes
-/// that the host's ports are its alone.
+/// Returns configuration for a dynamic port range that no concurrent test agent uses. Each agent
+/// assumes that it owns its range.
 fn dynamic_ports() -> String {
     const EACH: u16 = 500;
     static NUMBER: AtomicU16 = AtomicU16::new(0);
@@ -104,16 +105,18 @@ fn dynamic_ports() -> String {
     format!("client {{\n  min_dynamic_port = {first}\n  max_dynamic_port = {last}\n}}\n")
 }
 
-/// Lets everybody do everything, unless a later file says otherwise.
+/// Disables ACLs. A later configuration file can override it.
 const OPEN: &str = "acl {\n  enabled = false\n}\n";
 
 impl Agent {
-    /// Starts an agent with `raw_exec` and the mock driver on, and waits until its node is ready.
+    /// Starts an agent with `raw_exec` and the mock driver enabled, and waits until its node is
+    /// ready.
     pub(crate) fn start() -> Self {
         Self::with("")
     }
 
-    /// As [`Agent::start`], with a bridge of its own: two agents on one machine cannot share one.
+    /// Like [`Agent::start`], with a unique bridge, because two agents on one host cannot share
+    /// one.
     pub(crate) fn with_bridge() -> Self {
         static NUMBER: AtomicU8 = AtomicU8::new(200);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -127,7 +130,7 @@ client {{
         ))
     }
 
-    /// As [`Agent::start`], with more configuration.
+    /// Like [`Agent::start`], with extra configuration.
     pub(crate) fn with(extra: &str) -> Self {
         let dir = tempfile::Builder::new().prefix("stead-test-").tempdir().unwrap();
         let (http, rpc) = (free_port(), free_port());
@@ -162,7 +165,7 @@ plugin "mock_driver" {{
         agent
     }
 
-    /// Starts the agent's process (again) and waits until its node is ready.
+    /// Starts or restarts the agent process and waits until its node is ready.
     pub(crate) fn launch(&mut self) {
         self.begin();
         self.is_ready();
@@ -171,19 +174,19 @@ plugin "mock_driver" {{
     fn is_ready(&mut self) {
         eventually("the node is ready", || {
             if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().unwrap()) {
-                panic!("the agent ended with {status}:\n{}", self.log());
+                panic!("the agent exited with {status}:\n{}", self.log());
             }
             let out = self.as_root(&["node", "status", "-quiet", "-filter", "Status == \"ready\""]);
             (out.status.success() && !out.stdout.is_empty()).then_some(())
         });
     }
 
-    /// Starts the agent's process (again).
+    /// Starts or restarts the agent process without waiting for it.
     pub(crate) fn begin(&mut self) {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let path = std::env::var("PATH").unwrap_or_default();
         let child = Command::new(&self.program)
-            // As systemd starts it; nobody listens.
+            // Set as under systemd, but with no listener.
             .env("NOTIFY_SOCKET", self.dir.path().join("notify.sock"))
             .env("PATH", format!("{}:{path}", self.programs().display()))
             .args(["agent", "-config"])
@@ -198,17 +201,17 @@ plugin "mock_driver" {{
         self.child = Some(child);
     }
 
-    /// Where its API is.
+    /// Returns the HTTP API address.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// The agent's process.
+    /// Returns the agent's process ID.
     pub(crate) fn pid(&self) -> u32 {
         self.child.as_ref().unwrap().id()
     }
 
-    /// Kills the agent's own process; its tasks go on.
+    /// Sends SIGKILL to the agent process only. Its tasks keep running.
     pub(crate) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().unwrap();
@@ -216,7 +219,7 @@ plugin "mock_driver" {{
         }
     }
 
-    /// Tells the agent to stop, as a person or systemd does, and waits until it has.
+    /// Sends SIGTERM to the agent and waits for it to exit.
     pub(crate) fn terminate(&mut self) {
         if let Some(mut child) = self.child.take() {
             let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).unwrap());
@@ -225,8 +228,8 @@ plugin "mock_driver" {{
         }
     }
 
-    /// As [`Agent::terminate`], while systemd takes the machine down. That it does is the only thing pretended here: a program
-    /// of the test answers in place of systemctl(1).
+    /// Like [`Agent::terminate`], during a simulated host shutdown: a stub `systemctl` reports
+    /// `stopping`.
     pub(crate) fn terminate_with_the_machine(&mut self) {
         let program = self.programs().join("systemctl");
         std::fs::create_dir(self.programs()).unwrap();
@@ -236,7 +239,7 @@ plugin "mock_driver" {{
         std::fs::remove_dir_all(self.programs()).unwrap();
     }
 
-    /// Programs that the agent finds before those of the machine.
+    /// Returns the directory that is first in the agent's `PATH`.
     fn programs(&self) -> PathBuf {
         self.dir.path().join("bin")
     }
@@ -245,12 +248,12 @@ plugin "mock_driver" {{
         self.dir.path().join("agent.log")
     }
 
-    /// What the agent logged.
+    /// Returns the agent's log so far.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// A directory of this test's own.
+    /// Returns this test's temporary directory.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -260,7 +263,7 @@ plugin "mock_driver" {{
         self.run(&self.address, args)
     }
 
-    /// The same on the socket where root needs no token.
+    /// Runs `stead` over the admin socket, where root needs no token.
     pub(crate) fn as_root(&self, args: &[&str]) -> Output {
         self.run(&format!("unix://{}", self.dir.path().join("data/api.sock").display()), args)
     }
@@ -277,7 +280,7 @@ plugin "mock_driver" {{
             .unwrap()
     }
 
-    /// Runs `stead` and returns its stdout; it must succeed.
+    /// Runs `stead`, asserts success and returns its stdout.
     pub(crate) fn ok(&self, args: &[&str]) -> String {
         let out = self.cli(args);
         assert!(
@@ -292,7 +295,7 @@ plugin "mock_driver" {{
         String::from_utf8(out.stdout).unwrap()
     }
 
-    /// Reads the API.
+    /// Sends a GET request to the API and returns the JSON response.
     pub(crate) fn api(&self, path: &str) -> serde_json::Value {
         serde_json::from_str(&self.ok(&["operator", "api", path])).unwrap()
     }
@@ -304,7 +307,7 @@ plugin "mock_driver" {{
         path.to_string_lossy().into_owned()
     }
 
-    /// Allocations of a job, newest first.
+    /// Returns a job's allocations, newest first.
     pub(crate) fn allocs(&self, job: &str) -> Vec<serde_json::Value> {
         let mut allocs = match self.api(&format!("/v1/job/{job}/allocations")) {
             serde_json::Value::Array(list) => list,
@@ -314,7 +317,7 @@ plugin "mock_driver" {{
         allocs
     }
 
-    /// Prints how allocations are that have not ended, for whoever looks into a failure.
+    /// Prints the status and checks of unfinished allocations, to help debug a failed test.
     fn tell_allocs(&self) {
         let running = "/v1/allocations?namespace=*&filter=ClientStatus%20!=%20complete";
         let allocs = self.as_root(&["operator", "api", running]);
@@ -328,7 +331,7 @@ plugin "mock_driver" {{
         }
     }
 
-    /// Waits until an allocation of `job` has that client status and returns its id.
+    /// Waits until an allocation of `job` has the client status `status`, and returns its ID.
     pub(crate) fn alloc_with(&self, job: &str, status: &str) -> String {
         eventually(&format!("an allocation of {job} is {status}"), || {
             let found =
@@ -346,7 +349,7 @@ impl Drop for Agent {
         }
         self.is_ready();
         if std::thread::panicking() {
-            eprintln!("-- the agent's log --\n{}", self.log());
+            eprintln!("-- agent log --\n{}", self.log());
             self.tell_allocs();
         }
         let jobs = self.as_root(&["operator", "api", "/v1/jobs?namespace=*"]);

@@ -1,4 +1,4 @@
-//! A real Prometheus, configured as the README says, watches an agent and what it runs.
+//! A real Prometheus, with the documented configuration, scrapes an agent and its tasks.
 
 use std::process::{Child, Command, Stdio};
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Agent, eventually, free_port, is_root};
 
-/// A task that takes some memory.
+/// A job with one task that uses some memory.
 const JOB: &str = r#"
 job "shop" {
   group "app" {
@@ -31,7 +31,8 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    /// With the configuration that the README shows, but for the agent's port and a shorter interval.
+    /// Starts Prometheus with the documented configuration, changing only the agent's port and the
+    /// scrape interval.
     fn watching(agent: &Agent) -> Self {
         let readme = std::fs::read_to_string(format!("{}/README.md", env!("CARGO_MANIFEST_DIR")));
         let readme = readme.unwrap();
@@ -53,7 +54,7 @@ impl Prometheus {
         Self { child, port }
     }
 
-    /// Whether a query finds anything.
+    /// Whether a query returns any series.
     fn finds(&self, query: &str) -> bool {
         let url = format!("http://127.0.0.1:{}/api/v1/query", self.port);
         let asked = Command::new("curl")

@@ -1,4 +1,4 @@
-//! The agent may go away at any time: tasks go on, and what they did meanwhile is learned.
+//! Agent restarts and reboots: tasks keep running, and exits during the downtime are recovered.
 
 use std::path::Path;
 
@@ -72,23 +72,23 @@ fn tasks_outlive_a_killed_agent_and_are_adopted() {
     let pid = eventually("the task wrote its pid", || {
         std::fs::read_to_string(&pid_file).ok().filter(|text| text.ends_with('\n'))
     });
-    eventually("the other is ready", || dir(&ends).join("ready").exists().then_some(()));
+    eventually("the second task is ready", || dir(&ends).join("ready").exists().then_some(()));
     let go = dir(&ends).join("go");
     agent.kill();
     std::fs::write(go, "").unwrap();
     let proc = format!("/proc/{}", pid.trim());
-    assert!(Path::new(&proc).exists(), "the task goes on without its agent");
+    assert!(Path::new(&proc).exists(), "the task keeps running without its agent");
     agent.launch();
     let failed = agent.alloc_with("long", "failed");
     assert_eq!(failed, ends);
     let state = &agent.api(&format!("/v1/allocation/{ends}"))["TaskStates"]["ends"];
     let events = state["Events"].as_array().unwrap();
     assert!(events.iter().any(|event| event["ExitCode"] == 7), "{events:?}");
-    assert_eq!(find(&agent, "app"), stays, "the same allocation runs on");
-    assert!(Path::new(&proc).exists(), "with the same process");
+    assert_eq!(find(&agent, "app"), stays, "the same allocation is still running");
+    assert!(Path::new(&proc).exists(), "the same process is still running");
 }
 
-/// What a task wrote before the machine went down is there when it runs again, and nobody counts it as a failure.
+/// Every task is started exactly once, however often the agent is killed.
 #[test]
 fn fifty_tasks_outlive_fifty_restarts() {
     if !is_root("fifty_tasks_outlive_fifty_restarts") {
@@ -116,7 +116,7 @@ job "many" {
     let file = agent.job("many.hcl", job);
     agent.ok(&["job", "run", "-detach", &file]);
     let running = |agent: &Agent| {
-        eventually("all fifty run", || {
+        eventually("all fifty allocations are running", || {
             let allocs = agent.allocs("many");
             let run = allocs.iter().filter(|alloc| alloc["ClientStatus"] == "running").count();
             (run == 50 && allocs.len() == 50).then_some(allocs)
@@ -127,7 +127,7 @@ job "many" {
     let pids = |allocs: &[serde_json::Value]| -> Vec<String> {
         let read = |alloc: &serde_json::Value| {
             let file = dir.join(alloc["ID"].as_str().unwrap()).join("alloc/pids");
-            eventually("a task says who it is", || {
+            eventually("a task has written its PID", || {
                 std::fs::read_to_string(&file).ok().filter(|text| text.ends_with('\n'))
             })
         };
@@ -137,7 +137,7 @@ job "many" {
     let clock = std::time::Instant::now();
     for turn in 0..50 {
         agent.kill();
-        // Sometimes it is ready, and sometimes it has hardly begun.
+        // Kill the agent when it is ready on every fifth turn, and otherwise during start-up.
         if turn % 5 == 4 {
             agent.launch();
             running(&agent);
@@ -145,7 +145,7 @@ job "many" {
         }
         let logged = agent.log().len();
         agent.begin();
-        eventually("it has begun", || (agent.log().len() > logged).then_some(()));
+        eventually("the agent has started logging", || (agent.log().len() > logged).then_some(()));
     }
     println!("50 restarts took {:?}", clock.elapsed());
     agent.kill();
@@ -155,7 +155,7 @@ job "many" {
         pids.sort();
         pids
     };
-    assert_eq!(sorted(before), sorted(after), "each was started once");
+    assert_eq!(sorted(before), sorted(after), "each task was started once");
 }
 
 #[test]
@@ -169,11 +169,11 @@ fn when_the_machine_goes_down_tasks_end_in_order_and_run_again_where_they_were()
     let alloc = agent.alloc_with("kept", "running");
     let local = agent.dir().join("data/alloc").join(&alloc).join("t/local");
     let runs = || std::fs::read_to_string(local.join("runs")).unwrap_or_default().lines().count();
-    eventually("it runs", || (runs() == 1).then_some(()));
+    eventually("the task has started", || (runs() == 1).then_some(()));
     agent.terminate_with_the_machine();
     assert_eq!(std::fs::read_to_string(local.join("end")).unwrap(), "ended\n");
     agent.launch();
-    eventually("it runs again", || (runs() == 2).then_some(()));
+    eventually("the task has started again", || (runs() == 2).then_some(()));
     assert_eq!(agent.alloc_with("kept", "running"), alloc);
     let state = &agent.api(&format!("/v1/allocation/{alloc}"))["TaskStates"]["t"];
     assert_eq!((&state["Restarts"], &state["Failed"]), (&0.into(), &false.into()), "{state}");
@@ -218,17 +218,18 @@ fn after_a_reboot_tasks_run_again_in_their_own_networks() {
         texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect()
     };
     let all = |times| move |all: &Vec<String>| all.len() == MANY * times;
-    eventually("they run", || Some(networks()).filter(all(1)));
+    eventually("all tasks have started", || Some(networks()).filter(all(1)));
     let alloc = agent.allocs("bridged")[0]["ID"].as_str().unwrap().to_owned();
     agent.kill();
     forget_this_boot(&data.join("client/tasks"), &runtime_dir(&alloc).0);
     agent.launch();
-    let networks = eventually("they run again", || Some(networks()).filter(all(2)));
+    let networks = eventually("all tasks have started again", || Some(networks()).filter(all(2)));
     let host = std::fs::read_link("/proc/self/ns/net").unwrap();
     assert!(!networks.contains(&host.to_str().unwrap().to_owned()), "{networks:?}");
 }
 
-/// As if the machine had been started anew: processes and networks are gone, and pids mean nothing.
+/// Simulates a reboot: kills the processes, removes the network namespaces and changes the recorded
+/// boot ID.
 fn forget_this_boot(tasks: &Path, runtime: &Path) {
     for dir in std::fs::read_dir(tasks).unwrap() {
         let run = dir.unwrap().path().join("main/run.json");

@@ -1,4 +1,4 @@
-//! The same a second time: a task that starts again, and a job that comes after another of its name.
+//! Restarted tasks, and jobs that reuse the ID of an earlier job.
 
 use super::{Agent, eventually, is_root};
 
@@ -37,7 +37,7 @@ fn a_task_starts_again_with_its_last_good_files() {
     agent.ok(&["job", "run", "-detach", &agent.job("reader.hcl", READER)]);
     let alloc = agent.alloc_with("reader", "running");
     let says = |lines: &str| {
-        eventually(&format!("it says {lines:?}"), || {
+        eventually(&format!("the log is {lines:?}"), || {
             (agent.ok(&["alloc", "logs", "-stdout", &alloc]) == lines).then_some(())
         });
     };
@@ -47,7 +47,7 @@ fn a_task_starts_again_with_its_last_good_files() {
     says("one one\none one\n");
     agent.ok(&["var", "put", "nomad/jobs/reader", "word=two"]);
     let file = agent.dir().join(format!("data/alloc/{alloc}/main/local/conf"));
-    eventually("the file is new", || {
+    eventually("the template is re-rendered", || {
         (std::fs::read_to_string(&file).unwrap() == "two").then_some(())
     });
     agent.ok(&["alloc", "restart", &alloc]);
@@ -133,7 +133,7 @@ job "patient" {
 }
 "#;
 
-/// Its check never passes.
+/// A service whose check never passes.
 const DB: &str = r#"
 job "db" {
   group "app" {
@@ -176,7 +176,7 @@ fn a_task_waits_for_an_item_and_for_the_first_instance() {
     agent.ok(&["var", "put", "nomad/jobs/patient", "password=p"]);
     agent.ok(&["job", "run", "-detach", &agent.job("patient.hcl", PATIENT)]);
     let tells = |what: &str| {
-        eventually(&format!("an event tells {what:?}"), || {
+        eventually(&format!("a task event contains {what:?}"), || {
             agent.allocs("patient").first()?.to_string().contains(what).then_some(())
         });
     };
@@ -185,13 +185,13 @@ fn a_task_waits_for_an_item_and_for_the_first_instance() {
     tells("Missing: nomad.service(db)");
     agent.ok(&["job", "run", "-detach", &agent.job("db.hcl", DB)]);
     let alloc = agent.alloc_with("patient", "running");
-    eventually("it knows both", || {
+    eventually("the task has the secret and the port", || {
         (agent.ok(&["alloc", "logs", "-stdout", &alloc]) == "u at 15432\n").then_some(())
     });
-    // Its node offers it nevertheless, and who looks is told.
+    // The node lists the unhealthy instance, and `service info` warns about it.
     let said = agent.cli(&["service", "info", "db"]);
     let said = String::from_utf8_lossy(&said.stderr).into_owned();
-    assert!(said.contains("does not pass its checks"), "{said}");
+    assert!(said.contains("is failing its health checks"), "{said}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! A disk that fills up, and files that cannot be opened: what frees room works, and nothing has to be started again.
+//! Exhaustion of disk space, file descriptors and PIDs. Cleanup operations keep working, and the
+//! agent recovers without a restart.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,7 +12,7 @@ use tempfile::TempDir;
 
 use super::{Agent, eventually, is_root};
 
-/// A small disk of its own.
+/// A 64 MiB tmpfs.
 pub(crate) struct Disk(TempDir);
 
 impl Disk {
@@ -26,7 +27,7 @@ impl Disk {
         self.0.path()
     }
 
-    /// Leaves half a MiB.
+    /// Fills the disk, leaving 512 KiB free.
     pub(crate) fn fill(&self) {
         let stat = nix::sys::statvfs::statvfs(self.0.path()).unwrap();
         let free = stat.blocks_available() * stat.fragment_size();
@@ -86,13 +87,13 @@ fn on_a_full_disk_works_what_frees_room() {
     disk.fill();
     let refused = agent.cli(&["var", "put", "b", "k=v"]);
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("the disk with the server's data is full"), "{said}");
+    assert!(said.contains("the server's data disk is full"), "{said}");
     let health = agent.cli(&["operator", "api", "/v1/agent/health"]);
     assert!(String::from_utf8_lossy(&health.stderr).contains("is full"), "{health:?}");
     agent.ok(&["var", "purge", "a"]);
     agent.ok(&["job", "stop", "-detach", "web"]);
     agent.alloc_with("web", "complete");
-    // The agent that is killed now finds no room when it starts.
+    // The agent must also be able to start on a full disk.
     agent.kill();
     agent.launch();
     agent.ok(&["system", "gc"]);
@@ -100,17 +101,17 @@ fn on_a_full_disk_works_what_frees_room() {
     std::fs::remove_file(disk.filler()).unwrap();
     agent.ok(&["var", "put", "b", "k=v"]);
     agent.ok(&["job", "run", "-detach", &job]);
-    eventually("it runs on the disk that was full", || {
+    eventually("the job runs after space is freed", || {
         agent.allocs("web").iter().any(|a| a["ClientStatus"] == "running").then_some(())
     });
     assert!(Path::new(&data).exists());
 }
 
-/// A disk that can be broken: a file system in a file.
+/// A loop-mounted ext4 filesystem that can be made to fail.
 struct Fragile(TempDir);
 
 impl Fragile {
-    /// None where files cannot be mounted.
+    /// Returns `None` if loop mounts are unavailable.
     fn new() -> Option<Self> {
         let dir = tempfile::Builder::new().prefix("stead-disk-").tempdir().unwrap();
         let file = dir.path().join("image");
@@ -128,7 +129,7 @@ impl Fragile {
         self.0.path().join("disk")
     }
 
-    /// The file system finds an error in itself: from now on it can be read only.
+    /// Triggers a filesystem error, which remounts the filesystem read-only.
     fn fail(&self) {
         let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
         let path = self.path();
@@ -143,7 +144,7 @@ impl Fragile {
 
 impl Drop for Fragile {
     fn drop(&mut self) {
-        // It may never have been mounted.
+        // The mount may have failed.
         umount2(&self.path(), MntFlags::MNT_DETACH).unwrap_or_default();
     }
 }
@@ -154,7 +155,7 @@ fn a_disk_that_fails_is_told_with_everything_that_can_still_be_read() {
         return;
     }
     let Some(disk) = Fragile::new() else {
-        println!("skipped: files cannot be mounted here");
+        println!("skipped: loop mounts are unavailable");
         return;
     };
     let mut agent = Agent::start();
@@ -169,15 +170,15 @@ fn a_disk_that_fails_is_told_with_everything_that_can_still_be_read() {
     let begun = std::time::Instant::now();
     let refused = agent.cli(&["var", "put", "a", "k=w"]);
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("takes no writes"), "{said}");
-    assert!(begun.elapsed().as_secs() < 8, "it was waited for: {:?}", begun.elapsed());
+    assert!(!refused.status.success() && said.contains("is full or read-only"), "{said}");
+    assert!(begun.elapsed().as_secs() < 8, "the write blocked for {:?}", begun.elapsed());
     let status = agent.cli(&["node", "status"]);
     let said = String::from_utf8_lossy(&status.stderr).into_owned();
-    assert!(status.status.success() && said.contains("takes no writes"), "{status:?}");
+    assert!(status.status.success() && said.contains("is full or read-only"), "{status:?}");
     assert!(agent.ok(&["var", "get", "-out=json", "a"]).contains("\"v\""));
 }
 
-/// Lets a process open so many files.
+/// Sets the soft open file limit of a process.
 fn allow_files(pid: u32, most: usize) {
     let mut prlimit = Command::new("prlimit");
     let done = prlimit.args([format!("--pid={pid}"), format!("--nofile={most}:20000")]).status();
@@ -198,7 +199,7 @@ fn an_agent_that_can_hardly_open_a_file_says_so_with_its_node() {
             String::from_utf8_lossy(&out.stdout).contains(what).then_some(())
         });
     };
-    says("files open: tasks and connections fail");
+    says("files open, so tasks and connections fail");
     allow_files(agent.pid(), 20_000);
     says("The agent can open files again");
 }
@@ -212,28 +213,28 @@ fn an_agent_that_can_open_no_file_refuses_with_the_reason_until_it_can() {
     let open = std::fs::read_dir(format!("/proc/{}/fd", agent.pid())).unwrap().count();
     allow_files(agent.pid(), open + 8);
     let mut crowd = Vec::new();
-    let said = eventually("a write is refused", || {
+    let said = eventually("a write is rejected", || {
         crowd.push(kept_connection(agent.address()));
         let out = agent.cli(&["var", "put", "-force", "a", "k=v"]);
         (!out.status.success()).then(|| String::from_utf8_lossy(&out.stderr).into_owned())
     });
-    assert!(said.contains("can open no more files") && said.contains("LimitNOFILE"), "{said}");
+    assert!(said.contains("out of file descriptors") && said.contains("LimitNOFILE"), "{said}");
     drop(crowd);
-    eventually("a write is taken", || {
+    eventually("a write is accepted", || {
         agent.cli(&["var", "put", "b", "k=v"]).status.success().then_some(())
     });
 }
 
-/// A connection on which something was asked and answered.
+/// Opens a keep-alive connection and completes one request on it.
 fn kept_connection(address: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     stream.write_all(b"GET /v1/regions HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    stream.read_exact(&mut [0]).expect("the agent answers");
+    stream.read_exact(&mut [0]).expect("the agent responds");
     stream
 }
 
-/// A cgroup that limits the processes of an agent.
+/// A pids cgroup that limits an agent's processes and threads.
 struct Pids(PathBuf);
 
 impl Pids {
@@ -253,9 +254,9 @@ impl Pids {
 
 impl Drop for Pids {
     fn drop(&mut self) {
-        eventually("its cgroup is empty", || {
+        eventually("the cgroup is removed", || {
             for pid in std::fs::read_to_string(self.0.join("cgroup.procs")).ok()?.lines() {
-                // It may have ended.
+                // The process may have exited.
                 drop(std::fs::write(self.0.with_file_name("cgroup.procs"), pid));
             }
             std::fs::remove_dir(&self.0).ok()
@@ -271,17 +272,17 @@ fn tasks_start_when_the_machine_has_processes_again() {
     let agent = Agent::start();
     let pids = Pids::of(&agent);
     pids.allow("1");
-    // That time passes is the condition here: a thread that is kept gives no sign.
+    // This has to wait for time to pass, because a retained idle thread is not observable.
     let limited = std::time::Instant::now();
-    eventually("tokio would have let its idle threads go", || {
+    eventually("tokio's idle thread timeout has passed", || {
         (limited.elapsed().as_secs() > 10).then_some(())
     });
     let eager = "reschedule {\n delay = \"5s\"\n}\nrestart {\n delay = \"1s\"\n}\nephemeral_disk {";
     let job = agent.job("web.hcl", &JOB.replace("ephemeral_disk {", eager));
     agent.ok(&["job", "run", "-detach", &job]);
-    eventually("the node says what it lacks", || {
+    eventually("the node reports the process limit", || {
         assert!(!agent.log().contains("panicked"));
-        agent.ok(&["node", "status", "-self"]).contains("short of processes").then_some(())
+        agent.ok(&["node", "status", "-self"]).contains("out of processes").then_some(())
     });
     pids.allow("max");
     agent.alloc_with("web", "running");

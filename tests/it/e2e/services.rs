@@ -1,8 +1,8 @@
-//! Services: healthy by their checks, in the catalogue, and out of it before anything of them is signalled.
+//! Service registration, health checks, and deregistration before tasks are signalled.
 
 use super::{Agent, eventually, is_root};
 
-/// Serves files. Asked to stop, it tells what the catalogue has of its service at that moment.
+/// An HTTP file server that prints its service's catalog entries when it receives SIGTERM.
 const SERVER: &str = r#"
 import http.server, os, signal, sys, urllib.request
 
@@ -22,10 +22,11 @@ fn agent() -> Agent {
     agent
 }
 
-/// A job `web` with the server, a check of it at `path`, and more of the group.
+/// Writes the job `web`, with an HTTP check on `path` and `more` appended to its group.
 fn job(agent: &Agent, path: &str, more: &str) -> String {
     let program = agent.dir().join("server.py");
-    // A busy machine starts the server late; that it is never well is waited for.
+    // Allow for a slow start on a busy host, but use short deadlines when the check is meant to
+    // fail.
     let (healthy, progress) = if path == "/" { ("30s", "31s") } else { ("3s", "4s") };
     let text = format!(
         r#"
@@ -83,7 +84,7 @@ job "web" {{
     agent.job("web.hcl", &text)
 }
 
-/// What the server saw of the catalogue when it was told to stop.
+/// Returns the catalog entries that the server printed on SIGTERM.
 fn last_look(agent: &Agent, alloc: &str) -> String {
     let log = agent.ok(&["alloc", "logs", "-task", "server", "-stdout", alloc]);
     log.lines().find(|line| line.starts_with("listed at the end: ")).unwrap().to_owned()
@@ -95,7 +96,7 @@ fn a_service_is_listed_when_it_is_well_and_gone_before_it_is_signalled() {
         return;
     }
     let agent = agent();
-    // Its deployment succeeds long before the second round of checks.
+    // The deployment succeeds well before the second check interval.
     agent.ok(&["job", "run", &job(&agent, "/", "")]);
     let alloc = agent.alloc_with("web", "running");
     let listed = agent.api("/v1/service/web");
@@ -153,7 +154,7 @@ fn a_service_leaves_the_catalogue_also_when_its_node_ends_it() {
     agent.ok(&["job", "run", &job(&agent, "/", boss)]);
     let alloc = agent.alloc_with("web", "running");
     assert_eq!(agent.api("/v1/service/web").as_array().unwrap().len(), 1);
-    // The task may end before its command does.
+    // The task may exit before the exec command does.
     agent.cli(&[
         "alloc",
         "exec",
@@ -164,7 +165,7 @@ fn a_service_leaves_the_catalogue_also_when_its_node_ends_it() {
         "-c",
         "touch $NOMAD_ALLOC_DIR/data/end",
     ]);
-    eventually("the server told what it saw", || {
+    eventually("the server has printed the catalog", || {
         let log = agent.cli(&["alloc", "logs", "-task", "server", "-stdout", &alloc]).stdout;
         String::from_utf8_lossy(&log).contains("listed at the end").then_some(())
     });
@@ -217,11 +218,11 @@ fn the_time_without_an_agent_does_not_fail_a_deployment() {
     agent.ok(&["job", "run", "-detach", &agent.job("web.hcl", &text)]);
     agent.alloc_with("web", "running");
     agent.kill();
-    // That time passes is the condition here: no agent is there to give a sign.
+    // This has to wait for time to pass, because no agent is running to observe.
     let killed = std::time::Instant::now();
     eventually("both deadlines have passed", || (killed.elapsed().as_secs() >= 13).then_some(()));
     agent.launch();
-    let status = eventually("the deployment is over", || {
+    let status = eventually("the deployment has finished", || {
         Some(agent.api("/v1/job/web/deployment")["Status"].clone()).filter(|is| is != "running")
     });
     assert_eq!(status, "successful");

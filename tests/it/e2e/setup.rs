@@ -1,11 +1,12 @@
-//! The machine around an agent. `stead setup` itself is tried under a real systemd: `tests/vm/run.sh`.
+//! `agent -end-tasks`, `doctor` and the data directory lock. `tests/vm/run.sh` tests `stead setup`
+//! under a real systemd.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use super::{Agent, eventually, free_port, is_root};
 
-/// The process of a task whose command line ends so.
+/// Whether any process has a command line that ends with `suffix`.
 fn runs(end: &str) -> bool {
     let listed = Command::new("ps").args(["-eo", "args"]).output().unwrap();
     String::from_utf8_lossy(&listed.stdout).lines().any(|line| line.ends_with(end))
@@ -33,10 +34,10 @@ fn an_agent_ends_the_tasks_of_its_node_when_asked_and_the_next_one_runs_the_jobs
     agent.ok(&["job", "run", "-detach", &path]);
     agent.alloc_with("kept", "running");
     agent.terminate();
-    assert!(runs(&seconds), "tasks go on without an agent");
+    assert!(runs(&seconds), "tasks keep running without an agent");
 
     let config = agent.dir().join("agent.hcl");
-    // Also at an address that the machine has lost.
+    // This must work even if the bind address no longer exists on the host.
     agent.ok(&["agent", "-config", &config.to_string_lossy(), "-bind", "192.0.2.9", "-end-tasks"]);
     assert!(!runs(&seconds));
 
@@ -44,7 +45,7 @@ fn an_agent_ends_the_tasks_of_its_node_when_asked_and_the_next_one_runs_the_jobs
     eventually("the job runs again", || runs(&seconds).then_some(()));
 }
 
-/// A task that does not end when it is asked to.
+/// A task that ignores its kill signal.
 const STUBBORN: &str = r#"
 job "stubborn" {
   group "g" {
@@ -60,11 +61,11 @@ job "stubborn" {
 }
 "#;
 
-/// Runs it and gives its process and the place where the processes of it are listed.
+/// Runs `STUBBORN`. Returns its `/proc` directory and the file that lists its PIDs.
 fn stubborn(agent: &Agent) -> (PathBuf, PathBuf) {
     agent.ok(&["job", "run", "-detach", &agent.job("stubborn.hcl", STUBBORN)]);
     let pids = agent.dir().join("data/pids");
-    let text = eventually("it runs", || {
+    let text = eventually("the task has written its PID", || {
         std::fs::read_to_string(&pids).ok().filter(|text| text.ends_with('\n'))
     });
     agent.alloc_with("stubborn", "running");
@@ -84,7 +85,7 @@ fn a_task_that_was_being_ended_ends_although_the_agent_died_meanwhile() {
         .spawn()
         .unwrap();
     let journal = agent.dir().join("data/client/client.db-wal");
-    eventually("it is to go", || {
+    eventually("the allocation is marked for destruction", || {
         let written = std::fs::read(&journal).ok()?;
         written.windows(13).any(|bytes| bytes == br#""doomed":true"#).then_some(())
     });
@@ -92,7 +93,7 @@ fn a_task_that_was_being_ended_ends_although_the_agent_died_meanwhile() {
     ending.wait().unwrap();
     assert!(process.exists());
     agent.launch();
-    eventually("it has ended", || (!process.exists()).then_some(()));
+    eventually("the task has exited", || (!process.exists()).then_some(()));
 }
 
 #[test]
@@ -136,7 +137,7 @@ fn two_agents_never_share_their_data() {
     }
     let agent = Agent::start();
     let data = agent.dir().join("data").display().to_string();
-    // A name in quotes is as good as any.
+    // Quoted keys and block names are accepted.
     let text = format!(
         "data_dir = \"{data}\"\nports {{\n  \"http\" = {}\n  \"rpc\" = {}\n}}\n\"client\" {{\n  enabled = false\n}}\nserver {{\n  enabled = true\n}}\n",
         free_port(),

@@ -1,13 +1,13 @@
-//! The servers' state in a file, and what becomes of what runs when it is restored.
+//! Saving and restoring snapshots, and the effect of a restore on running allocations.
 
 use std::path::Path;
 
 use super::{Agent, eventually, is_root};
 
-/// Nodes that are not heard of are missed soon.
+/// Server configuration that detects missed heartbeats quickly.
 const SOON: &str = "server {\n  min_heartbeat_ttl = \"500ms\"\n  heartbeat_grace = \"1s\"\n}";
 
-/// Notes each time that it is started.
+/// A job whose task records its PID on each start.
 const NOTES: &str = r#"
 job "notes" {
   group "app" {
@@ -33,10 +33,10 @@ fn run(agent: &Agent, name: &str) -> String {
     agent.alloc_with(name, "running")
 }
 
-/// The processes that an allocation's task had, one after another.
+/// Returns the PID of each start of the allocation's task, in order.
 fn starts(agent: &Agent, alloc: &str) -> Vec<String> {
     let file = agent.dir().join("data/alloc").join(alloc).join("alloc/starts");
-    eventually("the task notes that it was started", || {
+    eventually("the task has recorded its PID", || {
         let text = std::fs::read_to_string(&file).ok().filter(|text| text.ends_with('\n'))?;
         Some(text.lines().map(str::to_owned).collect())
     })
@@ -62,13 +62,13 @@ fn a_snapshot_brings_jobs_and_variables_to_another_box() {
     let file = old.dir().join("backup.snap").display().to_string();
     old.ok(&["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
     let again = old.cli(&["operator", "snapshot", "save", &file]);
-    assert!(String::from_utf8_lossy(&again.stderr).contains("is there already"));
+    assert!(String::from_utf8_lossy(&again.stderr).contains("already exists"));
     let shown = old.ok(&["operator", "snapshot", "inspect", &file]);
-    assert!(shown.contains("jobs") && shown.contains("open with the passphrase"), "{shown}");
+    assert!(shown.contains("jobs") && shown.contains("encrypted with the snapshot's passphrase"), "{shown}");
     let state = old.ok(&["operator", "snapshot", "state", &file]);
     let state: serde_json::Value = serde_json::from_str(&state).unwrap();
     assert_eq!(state["Jobs"][0]["ID"], "notes");
-    assert!(!state.to_string().contains("plain-text-of-an-item"), "it stays sealed");
+    assert!(!state.to_string().contains("plain-text-of-an-item"), "variables stay encrypted");
 
     let mut new = Agent::with(SOON);
     run(&new, "own");
@@ -76,11 +76,11 @@ fn a_snapshot_brings_jobs_and_variables_to_another_box() {
         let out = new.cli(&[&["operator", "snapshot", "restore"], args].concat());
         let err = String::from_utf8_lossy(&out.stderr).into_owned();
         assert!(!out.status.success() && err.contains(said), "{err}");
-        assert!(new.ok(&["job", "status", "own"]).contains("running"), "nothing was touched");
+        assert!(new.ok(&["job", "status", "own"]).contains("running"), "a rejected restore changes nothing");
     };
-    refused(&[&file], "this server has another");
+    refused(&[&file], "this server has a different key");
     let wrong = write(&new, "wrong", "a long talk");
-    refused(&["-passphrase-file", &wrong, &file], "the passphrase is another");
+    refused(&["-passphrase-file", &wrong, &file], "the passphrase is wrong");
     let mut spoilt = std::fs::read(&file).unwrap();
     let middle = spoilt.len() / 2;
     spoilt[middle] ^= 1;
@@ -91,18 +91,19 @@ fn a_snapshot_brings_jobs_and_variables_to_another_box() {
     new.ok(&["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
     let password = new.ok(&["var", "get", "-item", "password", "nomad/jobs/notes"]);
     assert_eq!(password, "plain-text-of-an-item");
-    assert!(!new.cli(&["job", "status", "own"]).status.success(), "it is not in the snapshot");
+    assert!(!new.cli(&["job", "status", "own"]).status.success(), "the job is not in the snapshot");
     let own = new.api("/v1/agent/self")["stats"]["client"]["node_id"].clone();
-    let moved = eventually("the job runs on the new box", || {
+    let moved = eventually("the job runs on the new host", || {
         let allocs = new.allocs("notes");
         let here = allocs.iter().find(|a| a["NodeID"] == own && a["ClientStatus"] == "running")?;
         Some(here["ID"].as_str().unwrap().to_owned())
     });
     assert_eq!(starts(&new, &moved).len(), 1);
     new.ok(&["var", "put", "nomad/jobs/notes", "-force", "password=new"]);
-    // No server knows of `own` any more, so nobody else would end it. Its owner is told.
-    let told = "Tasks that an earlier cluster gave go on";
-    eventually("its owner is told", || {
+    // No server has a record of the job `own` any more, so its task keeps running and a node event
+    // reports it.
+    let told = "Tasks from a previous cluster are still running";
+    eventually("a node event reports the orphaned tasks", || {
         new.ok(&["node", "status", "-self", "-verbose"]).contains(told).then_some(())
     });
     new.terminate();
@@ -131,7 +132,7 @@ fn the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it() {
     let state = as_root(&old, &["operator", "snapshot", "state", &file]);
     assert!(state.contains("sealed:") && !state.contains(secret), "{state}");
     let of_node = std::fs::read_to_string(old.dir().join("data/client/secret-id")).unwrap();
-    assert!(!state.contains(of_node.trim()), "nor is that of the node there: {state}");
+    assert!(!state.contains(of_node.trim()), "the node secret is not in the snapshot: {state}");
 
     let policy = write(&old, "backup.hcl", r#"operator { capabilities = ["snapshot-save"] }"#);
     as_root(&old, &["acl", "policy", "apply", "backup", &policy]);
@@ -140,7 +141,7 @@ fn the_secret_of_a_token_is_sealed_in_a_snapshot_and_good_after_it() {
     let other = old.dir().join("other.snap").display().to_string();
     let save = ["operator", "snapshot", "save", "-token", backup.trim()];
     let with_key = old.cli(&[&save[..], &["-passphrase-file", &passphrase, &other]].concat());
-    assert!(!with_key.status.success(), "who may only save gets no key: {with_key:?}");
+    assert!(!with_key.status.success(), "`snapshot-save` alone cannot export the keys: {with_key:?}");
     old.ok(&[&save[..], &[&other]].concat());
 
     let with_token = ["var", "list", "-token", secret];
@@ -167,20 +168,20 @@ fn what_runs_outlives_the_loss_of_the_servers_data_and_is_adopted() {
     std::fs::copy(server.join("key-encryption.key"), &key).unwrap();
     std::fs::remove_dir_all(&server).unwrap();
     agent.launch();
-    assert_eq!(agent.api("/v1/jobs"), serde_json::json!([]), "the servers know nothing");
-    // It takes the place of the one that servers before these started.
+    assert_eq!(agent.api("/v1/jobs"), serde_json::json!([]), "are unknown to the servers");
+    // The new allocation replaces the one from the previous cluster.
     let anew = run(&agent, "replaced");
     assert_ne!(anew, replaced);
-    assert!(!lives(&old[0]), "there are never two");
-    assert!(lives(&before[0]), "what nobody asked for anew goes on");
+    assert!(!lives(&old[0]), "the old task is stopped before its replacement starts");
+    assert!(lives(&before[0]), "a job that was not resubmitted keeps running");
 
     agent.ok(&["operator", "snapshot", "restore", "-passphrase-file", &key, &file]);
     assert_eq!(agent.alloc_with("notes", "running"), alloc);
     assert_eq!(agent.ok(&["var", "get", "-item", "k", "a"]), "v");
-    assert_eq!(starts(&agent, &alloc), before, "it was not started again");
+    assert_eq!(starts(&agent, &alloc), before, "the task was not restarted");
     assert!(lives(&before[0]));
     agent.ok(&["job", "stop", "-detach", "notes"]);
-    eventually("it obeys the servers again", || (!lives(&before[0])).then_some(()));
+    eventually("the adopted task is stopped", || (!lives(&before[0])).then_some(()));
 }
 
 #[test]
@@ -196,7 +197,7 @@ fn what_was_changed_before_the_servers_lost_their_data_is_as_in_the_snapshot() {
     agent.ok(&["job", "stop", "-detach", "-purge", "stopped"]);
     let changed = agent.job("changed.hcl", &NOTES.replace("1000", "2000"));
     agent.ok(&["job", "run", "-detach", &changed]);
-    eventually("both have ended on the node", || {
+    eventually("both tasks have exited", || {
         let ends = |id: &str| !lives(&starts(&agent, id)[0]);
         (ends(&old) && ends(&stopped)).then_some(())
     });
@@ -213,7 +214,7 @@ fn what_was_changed_before_the_servers_lost_their_data_is_as_in_the_snapshot() {
         });
         assert!(lives(&starts(&agent, &again)[0]));
     }
-    eventually("what is not in the snapshot ends", || (!lives(&pid)).then_some(()));
+    eventually("the task that is not in the snapshot has exited", || (!lives(&pid)).then_some(()));
 }
 
 #[test]
@@ -228,7 +229,7 @@ fn what_ran_before_all_data_was_lost_does_not_run_beside_its_successor() {
     let passphrase = write(&agent, "passphrase", "a long walk\n");
     agent.ok(&["operator", "snapshot", "save", "-passphrase-file", &passphrase, &file]);
     agent.kill();
-    // As a disk that is replaced: nothing tells the next agent what there was.
+    // Simulate a replaced disk: the next agent has no record of earlier tasks.
     let data = agent.dir().join("data");
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap();
     for mount in mounts.lines().rev().filter_map(|line| line.split(' ').nth(1)) {
@@ -242,7 +243,7 @@ fn what_ran_before_all_data_was_lost_does_not_run_beside_its_successor() {
     assert!(!lives(&before), "{}", agent.log());
     agent.ok(&["operator", "snapshot", "restore", "-passphrase-file", &passphrase, &file]);
     let node = agent.api("/v1/agent/self")["stats"]["client"]["node_id"].clone();
-    let again = eventually("it runs again", || {
+    let again = eventually("the job runs again", || {
         let allocs = agent.allocs("notes");
         let here = allocs.iter().find(|a| a["NodeID"] == node && a["ClientStatus"] == "running")?;
         Some(here["ID"].as_str().unwrap().to_owned())
@@ -275,5 +276,5 @@ fn what_was_stopped_since_runs_again_and_what_came_since_goes() {
         });
         assert_eq!(starts(&agent, &again).len(), 1);
     }
-    eventually("what is not in the snapshot ends", || (!lives(&pid)).then_some(()));
+    eventually("the task that is not in the snapshot has exited", || (!lives(&pid)).then_some(()));
 }

@@ -1,4 +1,5 @@
-//! A real nginx whose upstreams are a template, while the service behind it is replaced again and again.
+//! Templates in running tasks, including a real nginx whose upstreams are re-rendered during
+//! rollouts.
 
 use super::traffic::{during, get};
 use super::{Agent, eventually, is_root};
@@ -125,7 +126,7 @@ fn nobody_notices_that_a_service_behind_nginx_is_replaced() {
     agent.ok(&["job", "run", &front]);
     let listed = agent.api("/v1/service/front");
     let address = format!("127.0.0.1:{}", listed[0]["Port"]);
-    eventually("nginx answers", || get(&address));
+    eventually("nginx responds", || get(&address));
 
     let seen = during(&address, || {
         for version in 1..=4 {
@@ -135,7 +136,7 @@ fn nobody_notices_that_a_service_behind_nginx_is_replaced() {
             }
             agent.ok(&["job", "run", &app(&agent, version)]);
             let is_new = |body: String| (body == version.to_string()).then_some(());
-            eventually("the new version answers", || get(&address).and_then(is_new));
+            eventually("the new version responds", || get(&address).and_then(is_new));
         }
     });
     let (asked, failed) = (seen.asked, &seen.failed);
@@ -143,7 +144,7 @@ fn nobody_notices_that_a_service_behind_nginx_is_replaced() {
     assert!(failed.is_empty(), "of {asked}: {failed:#?}\n{}", agent.log());
 }
 
-/// `a` is told by a script that ends when it is let.
+/// Template `a` has a change script that blocks until the test creates the file `go`.
 const SLOW: &str = r#"
 job "slow" {
   group "g" {
@@ -190,11 +191,11 @@ fn a_file_is_written_while_the_task_is_told_of_another() {
     eventually("the script runs", || local.join("begun").exists().then_some(()));
     agent.ok(&["var", "put", "-force", b, "k=new"]);
     let is_new = || std::fs::read_to_string(local.join("b")).is_ok_and(|text| text == "new");
-    eventually("the other file is new", || is_new().then_some(()));
+    eventually("the other template is re-rendered", || is_new().then_some(()));
     std::fs::write(local.join("go"), "").unwrap();
 }
 
-/// A task goes on with its old file, but the deployment that changed the template has failed.
+/// The task keeps running with its old file, but the deployment that changed the template fails.
 #[test]
 fn a_deployment_fails_whose_template_cannot_be_rendered() {
     if !is_root("a_deployment_fails_whose_template_cannot_be_rendered") {

@@ -1,4 +1,4 @@
-//! Somebody who asks a web server again and again while a test changes what is behind it.
+//! Sends continuous HTTP requests to a server while a test changes its backends.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 
-/// The answer's body; nothing unless all went well.
+/// Returns the response body, or `None` unless the status is 200.
 pub(super) fn get(address: &str) -> Option<String> {
     ask(address).ok()
 }
@@ -22,23 +22,23 @@ fn ask(address: &str) -> io::Result<String> {
     stream.read_to_string(&mut answer)?;
     match answer.split_once("\r\n\r\n") {
         Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
-        _ => Err(io::Error::other(format!("answered {answer:?}"))),
+        _ => Err(io::Error::other(format!("unexpected response {answer:?}"))),
     }
 }
 
-/// What a steady visitor saw.
+/// Results of a traffic run.
 pub(super) struct Seen {
     pub(super) asked: u32,
-    /// When each request began that failed, how long it took, and why.
+    /// Start time, duration and error of each failed request.
     pub(super) failed: Vec<String>,
-    /// When the answer to each body's first request came.
+    /// Time at which each distinct response body was first received.
     pub(super) first: BTreeMap<String, Timestamp>,
 }
 
-/// Between two requests: a visitor who leaves the machine no time to do anything else measures himself.
+/// Delay between requests, so that the load generator does not starve the system under test.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Asks for as long as `work` takes.
+/// Sends requests to `address` until `work` returns.
 pub(super) fn during(address: &str, work: impl FnOnce()) -> Seen {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

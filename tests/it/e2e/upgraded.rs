@@ -1,6 +1,7 @@
-//! Another version of the binary takes over, and the older one again: tasks, state and files are the same to both.
+//! Upgrades and downgrades the agent in place, and checks that tasks, state and files are
+//! unaffected.
 //!
-//! The other binary is one that was built before: `STEAD_TEST_BEFORE=/path/to/stead`. Without one there is nothing to try.
+//! Set `STEAD_TEST_BEFORE=/path/to/stead` to an older binary. Without it the test is skipped.
 
 use std::path::PathBuf;
 
@@ -43,7 +44,8 @@ job "stays" {
 }
 "#;
 
-/// What people see of the jobs: tasks since when, what they wrote, whether they can be reached, and where.
+/// Returns the user-visible state of the jobs: task start times, logs, exec output and service
+/// ports.
 fn seen(agent: &Agent) -> Vec<String> {
     let mut seen = Vec::new();
     for job in ["app", "stays"] {
@@ -91,7 +93,7 @@ fn an_older_binary_and_a_newer_one_take_over_from_each_other() {
         agent.program.clone_from(program);
         agent.launch();
         assert_eq!(seen(&agent), first, "after turn {turn}, {}", program.display());
-        // What this one writes the next one reads.
+        // The next binary must be able to read this binary's writes.
         let name = format!("turn-{turn}");
         let job =
             JOB.replace("\"stays\"", &format!("\"{name}\"")).replace("count = 2", "count = 0");

@@ -1,4 +1,4 @@
-//! Variables over the command line, and that nothing of what they hold can be found anywhere.
+//! Variables through the CLI, and checks that their values never leak in plaintext.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,12 @@ use super::{Agent, is_root};
 
 const SECRET: &str = "plain-text-of-an-item-7f3a";
 
-/// Files of one file system: what is mounted below `dir` is memory.
+/// Collects the files under `dir` on the same filesystem. Mounts below it are in memory and are
+/// skipped.
 fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     let device = |path: &Path| std::fs::symlink_metadata(path).map_or(0, |file| file.dev());
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        // What runs meanwhile may have removed it.
+        // A concurrent process may have removed the entry.
         let Ok(kind) = entry.file_type() else { continue };
         if kind.is_dir() && device(&entry.path()) == device(dir) {
             files(&entry.path(), found);
@@ -25,9 +26,10 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Where a secret of some length stands, in base64 too: on the agent's disk, in what processes were started with.
+/// Returns the agent's files, process command lines and environments that contain `secret`, plain
+/// or in base64. The secret must have at least 20 bytes.
 pub(super) fn places(agent: &Agent, secret: &str) -> Vec<String> {
-    // In base64 it looks different after each number of bytes before it, but for multiples of three.
+    // The base64 encoding depends on the offset modulo three, so search for all three alignments.
     let base64 = |from: usize| STANDARD.encode(&secret[from..from + 18]).into_bytes();
     let needles = [secret.as_bytes().to_vec(), base64(0), base64(1), base64(2)];
     let mut paths = Vec::new();
@@ -43,7 +45,7 @@ pub(super) fn places(agent: &Agent, secret: &str) -> Vec<String> {
     paths.iter().filter(|path| has(path)).map(|path| path.display().to_string()).collect()
 }
 
-/// Runs `stead` with something on its standard input.
+/// Runs `stead` with `input` on stdin.
 fn fed(agent: &Agent, args: &[&str], input: &str) -> String {
     let mut child = Command::new(env!("CARGO_BIN_EXE_stead"))
         .args(args)

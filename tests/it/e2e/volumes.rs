@@ -1,4 +1,4 @@
-//! Directories of the host that jobs name.
+//! Host volumes.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -69,7 +69,8 @@ client {{
     let tried = "cat /srv/data/file; echo two > /srv/data/file || echo kept";
     assert_eq!(ended(&job("archive", "read_only = true", tried)), "one\nkept\n");
 
-    // Who wants to write waits for a node that lets it, and a disk that is not there is on no node.
+    // A writable mount cannot be placed on a read-only volume, and a volume whose path is missing
+    // is not advertised.
     for source in ["archive", "unplugged"] {
         let file = agent.job("photos.hcl", &job(source, "", "true"));
         agent.ok(&["job", "run", "-detach", &file]);

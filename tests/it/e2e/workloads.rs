@@ -1,4 +1,4 @@
-//! Who a task is, to the real agent and to others: tokens, the API on the task's socket, secrets.
+//! Workload identity: tokens, the task API socket and secrets.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,7 +7,8 @@ use serde_json::Value;
 use super::variables::places;
 use super::{Agent, eventually, is_root};
 
-/// Asks on the task's socket, with its token and without, and writes down what comes.
+/// Python script that calls the task API with and without its token, and writes the responses to a
+/// file.
 const ASK: &str = r#"
 import http.client, json, os, socket
 
@@ -80,7 +81,7 @@ job "asker" {{
     agent.job("asker.hcl", &text)
 }
 
-/// A part of a token.
+/// Decodes one segment of a JWT.
 fn part(token: &str, number: usize) -> Value {
     let part = token.split('.').nth(number).unwrap();
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).unwrap()).unwrap()
@@ -106,7 +107,7 @@ fn a_task_is_known_by_its_token_and_reaches_what_is_its_own() {
     assert_eq!(told["forged"], serde_json::json!([403, "Forbidden"]));
     assert!(told["own"][0] == 200 && told["own"][1].as_str().unwrap().contains("open sesame"));
     for refused in ["other", "jobs", "purge"] {
-        let why = if refused == "purge" { ": over this socket tasks may only read" } else { "" };
+        let why = if refused == "purge" { ": the task API socket is read-only" } else { "" };
         let said = format!("Permission denied{why}");
         assert_eq!(told[refused], serde_json::json!([403, said]), "{refused}");
     }
@@ -127,12 +128,12 @@ fn a_task_is_known_by_its_token_and_reaches_what_is_its_own() {
     }
     let discovery = agent.api("/.well-known/openid-configuration");
     assert_eq!(discovery["jwks_uri"], "https://box.example/.well-known/jwks.json");
-    // Nothing of the job, its allocation or the log tells what the secret is.
+    // The secret appears in neither the job, the allocation nor the agent's log.
     for path in ["/v1/job/asker".to_owned(), format!("/v1/allocation/{alloc}")] {
         assert!(!agent.api(&path).to_string().contains("sesame"), "{path}");
     }
     assert!(!agent.log().contains("sesame"));
-    eventually("what the task was given is gone", || {
+    eventually("the secrets directory is empty", || {
         let secrets = agent.dir().join(format!("data/alloc/{alloc}/main/secrets"));
         std::fs::read_dir(secrets).unwrap().next().is_none().then_some(())
     });
@@ -194,7 +195,7 @@ fn what_a_task_is_given_is_on_no_disk_while_it_runs() {
         });
     }
     nobody_else_has_it(&agent);
-    // An agent that comes later finds what it needs for a command in the task.
+    // A restarted agent can still build the task's environment for `exec`.
     agent.kill();
     agent.launch();
     for task in ["exec", "raw"] {
@@ -205,7 +206,8 @@ fn what_a_task_is_given_is_on_no_disk_while_it_runs() {
     nobody_else_has_it(&agent);
 }
 
-/// The secret is in the environment of the tasks, which only root and they themselves can read, and nowhere else.
+/// Asserts that the secret is only in the tasks' environments, which only root and the tasks can
+/// read.
 fn nobody_else_has_it(agent: &Agent) {
     let mut places = places(agent, SECRET);
     places.retain(|place| !place.ends_with("/environ"));

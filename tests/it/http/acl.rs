@@ -1,4 +1,4 @@
-//! Access control, asked of the routes over a server in memory.
+//! ACL enforcement by the router, over an in-memory server.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::server::harness::{Crowd, job};
 struct Guarded {
     crowd: Crowd,
     cx: Context,
-    /// The secret that opens everything.
+    /// The management token.
     root: String,
 }
 
@@ -41,7 +41,7 @@ impl Guarded {
         (reply.status.as_u16(), reply.text)
     }
 
-    /// A token with one policy.
+    /// Creates a policy and returns the secret of a token that has it.
     async fn token(&self, name: &str, rules: &str) -> String {
         let policy = json!({ "Name": name, "Rules": rules });
         let path = format!("/v1/acl/policy/{name}");

@@ -1,4 +1,4 @@
-//! The event stream, over a state in memory.
+//! The event stream, over an in-memory state.
 
 use std::sync::Arc;
 

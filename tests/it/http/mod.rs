@@ -1,5 +1,5 @@
-//! The manners of the API, asked of the routes themselves: an agent that is neither server nor client.
-#![expect(clippy::unwrap_used, reason = "what cannot be read here is a failure")]
+//! General behaviour of the router, on an agent that is neither a server nor a client.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod acl;
 mod events;
@@ -170,7 +170,7 @@ async fn what_comes_later_says_so() {
     ] {
         let reply = ask(method, path, &[], "").await;
         assert_eq!(reply.status, 501, "{path}");
-        assert!(reply.text.ends_with("not possible in this version"), "{path}: {}", reply.text);
+        assert!(reply.text.ends_with("not supported in this version"), "{path}: {}", reply.text);
     }
 }
 

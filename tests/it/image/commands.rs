@@ -1,4 +1,4 @@
-//! `stead image …` with the real binary, an agent of its own and a real registry.
+//! Tests of `stead image …` with the real binary, a dedicated agent and a real registry.
 
 use std::fs;
 use std::io::Write as _;
@@ -14,14 +14,14 @@ use super::fixture::{
 use super::registry::Registry;
 use crate::e2e::{Agent, eventually, free_port};
 
-/// An agent that may speak HTTP with one registry.
+/// Starts an agent that may use plain HTTP with one registry.
 fn agent(insecure: &str) -> Agent {
     Agent::with(&format!(
         "server {{\n  enabled = true\n}}\nclient {{\n  enabled = true\n  insecure_registries = [\"{insecure}\"]\n}}"
     ))
 }
 
-/// The command line with a standard input and an environment.
+/// Runs the CLI with the given stdin and environment.
 fn stead(agent: &Agent, args: &[&str], stdin: Option<&[u8]>, env: &[(&str, &str)]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
     command.args(args).env_clear().env("STEAD_ADDR", agent.address()).envs(env.iter().copied());
@@ -33,13 +33,13 @@ fn stead(agent: &Agent, args: &[&str], stdin: Option<&[u8]>, env: &[(&str, &str)
         .spawn()
         .unwrap();
     if let (Some(bytes), Some(mut input)) = (stdin, child.stdin.take()) {
-        // It may refuse before it has read everything.
+        // The command may fail before it has read all its input.
         input.write_all(bytes).unwrap_or_default();
     }
     child.wait_with_output().unwrap()
 }
 
-/// Runs a command that must fail with 1 and returns what it says.
+/// Runs a command that must exit with status 1, and returns its stderr.
 fn refused(agent: &Agent, args: &[&str]) -> String {
     let out = agent.cli(args);
     let told = String::from_utf8_lossy(&out.stderr).into_owned();
@@ -53,12 +53,12 @@ fn images(agent: &Agent) -> Vec<Value> {
     serde_json::from_str::<Value>(&text).unwrap().as_array().unwrap().clone()
 }
 
-/// What is in the temporary directory of the agent's store.
+/// Counts the entries in the store's temporary directory.
 fn leftovers(agent: &Agent) -> usize {
     fs::read_dir(agent.dir().join("data/images/tmp")).unwrap().count()
 }
 
-/// Open files of the agent that have no name in its store: archives on their way.
+/// Counts the agent's open unlinked files in the store, which are uploads in progress.
 fn spooled(agent: &Agent) -> usize {
     let fds = format!("/proc/{}/fd", agent.pid());
     let store = agent.dir().join("data/images/tmp");
@@ -112,12 +112,12 @@ fn an_image_is_pulled_listed_and_removed() {
     assert_eq!(json[0]["References"][0], name);
     assert_eq!(json[0]["Layers"], 2);
     assert_eq!(json[0]["InUse"], false);
-    // By digest it is the same image with one more name; the layers are here.
+    // Pulling by digest adds a name to the same image and reuses its layers.
     let by_digest = format!("{}/team/busybox@{}", registry.host, digest(&image.manifest));
     let out = agent.cli(&["image", "pull", &by_digest]);
-    assert!(String::from_utf8_lossy(&out.stderr).contains("here already"));
+    assert!(String::from_utf8_lossy(&out.stderr).contains("already present"));
     assert_eq!(agent.ok(&["image", "pull", "-quiet", &name]), format!("{}\n", image.id()));
-    assert!(agent.ok(&["image", "remove", &name]).contains("the image has others"));
+    assert!(agent.ok(&["image", "remove", &name]).contains("the image still has other names"));
     assert_eq!(images(&agent)[0]["References"].as_array().unwrap().len(), 1);
     let removed = agent.ok(&["image", "remove", short]);
     assert!(removed.contains(short) && removed.contains("freed"), "{removed}");
@@ -143,9 +143,9 @@ fn what_cannot_be_pulled_is_told_by_its_cause() {
     let told = pull(&[&format!("127.0.0.1:{}/app:1", free_port())]);
     assert!(told.contains("is not reachable") || told.contains("not trusted"), "{told}");
     let told = pull(&["-platform", "linux", &name]);
-    assert!(told.contains("platform `linux` is not"), "{told}");
+    assert!(told.contains("invalid platform `linux`"), "{told}");
     let told = pull(&["oci:/nowhere:v1"]);
-    assert!(told.contains("cannot open `/nowhere`"), "{told}");
+    assert!(told.contains("failed to open `/nowhere`"), "{told}");
     let told = pull(&["oci:here"]);
     assert!(told.contains("must be absolute"), "{told}");
     let host = registry.host.clone();
@@ -154,7 +154,7 @@ fn what_cannot_be_pulled_is_told_by_its_cause() {
     assert!(told.contains(&format!("registry `{host}` is not reachable")), "{told}");
     let agent_away = stead(&agent, &["image", "list", "-address", "http://127.0.0.1:1"], None, &[]);
     assert_eq!(agent_away.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&agent_away.stderr).contains("is an agent running there?"));
+    assert!(String::from_utf8_lossy(&agent_away.stderr).contains("check that the agent is running"));
     assert_eq!(images(&agent), Vec::<Value>::new());
     assert_eq!(leftovers(&agent), 0);
 }
@@ -190,7 +190,7 @@ fn a_platform_is_chosen_from_an_index_or_missed_by_name() {
     assert_eq!(pulled.trim(), theirs.id());
     let told = refused(&agent, &["image", "pull", "-platform", "linux/riscv64", &name]);
     assert!(told.contains("linux/riscv64") && told.contains("linux/s390x"), "{told}");
-    // Each platform's image has a name of its own, and goes by it.
+    // Each platform's image has its own name and is removed separately.
     agent.ok(&["image", "remove", "-platform", "linux/s390x", &name]);
     let left = images(&agent);
     assert_eq!((left.len(), left[0]["ID"].as_str()), (1, Some(ours.id().as_str())));
@@ -217,9 +217,9 @@ fn credentials_come_from_standard_input_the_environment_or_a_file() {
     assert_eq!(wrong.status.code(), Some(1));
     assert!(told.contains("the credentials are wrong") && !told.contains("wrong\n\n"), "{told}");
     let empty = stead(&agent, &login, Some(b"\n"), &[]);
-    assert!(String::from_utf8_lossy(&empty.stderr).contains("standard input has no password"));
+    assert!(String::from_utf8_lossy(&empty.stderr).contains("the password read from stdin is empty"));
     let none = stead(&agent, &["image", "pull", "-username", "user", &name], None, &[]);
-    assert!(String::from_utf8_lossy(&none.stderr).contains("no password for user"));
+    assert!(String::from_utf8_lossy(&none.stderr).contains("missing registry password for user"));
     let right = stead(&agent, &login, Some(b"pa:ss word\r\n"), &[]);
     assert!(right.status.success(), "{}", String::from_utf8_lossy(&right.stderr));
     agent.ok(&["image", "remove", &name]);
@@ -227,7 +227,7 @@ fn credentials_come_from_standard_input_the_environment_or_a_file() {
     let right = stead(&agent, &["image", "pull", &name], None, &env);
     assert!(right.status.success(), "{}", String::from_utf8_lossy(&right.stderr));
     agent.ok(&["image", "remove", &name]);
-    // base64 of `user:pa:ss word`.
+    // Base64 of `user:pa:ss word`.
     let config =
         format!(r#"{{"auths":{{"{}":{{"auth":"dXNlcjpwYTpzcyB3b3Jk"}}}}}}"#, registry.host);
     let file = agent.job("config.json", &config);
@@ -239,7 +239,7 @@ fn credentials_come_from_standard_input_the_environment_or_a_file() {
     );
     assert!(!agent.log().contains("pa:ss"), "{}", agent.log());
     drop(agent);
-    // An agent that has been given the file asks with it by itself.
+    // An agent that is configured with the file uses it automatically.
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("config.json");
     fs::write(&file, config).unwrap();
@@ -299,16 +299,16 @@ fn an_image_that_an_allocation_uses_stays() {
     assert!(row.ends_with(&alloc[..8]), "{listed}");
     assert_eq!(agent.ok(&["image", "gc"]), "Removed 1 image and 1 layer: 2.0 KiB freed\n");
     assert_eq!(images(&agent).len(), 1);
-    // An agent that was killed and came back knows it still.
+    // The image is still in use after the agent is killed and restarted.
     agent.kill();
     agent.launch();
-    eventually("the task is found again", || {
+    eventually("the task is reattached", || {
         (images(&agent)[0]["Users"][0]["AllocID"] == alloc.as_str()).then_some(())
     });
     refusals(&agent);
     agent.ok(&["job", "stop", "-detach", "user"]);
     agent.alloc_with("user", "complete");
-    eventually("nobody uses it", || (images(&agent)[0]["InUse"] == false).then_some(()));
+    eventually("the image is unused", || (images(&agent)[0]["InUse"] == false).then_some(()));
     let told = agent.ok(&["image", "gc"]);
     assert!(told.starts_with("Removed 1 image and 2 layers"), "{told}");
     assert_eq!(agent.ok(&["image", "gc"]), "Removed 0 images and 0 layers: 0 B freed\n");
@@ -334,14 +334,15 @@ fn archives_and_directories_are_loaded() {
     let loaded = agent.ok(&["image", "load", &docker]);
     assert!(loaded.contains("docker.io/team/app:2") && loaded.contains("2 layers"), "{loaded}");
     forget(&agent);
-    // Of an OCI archive a bare tag is no name: it is given one, or goes by its id.
+    // A bare tag in an OCI archive is not a name, so the image needs `-name` or is known only by
+    // ID.
     assert_eq!(agent.ok(&["image", "load", "-quiet", &oci]).trim(), image.id());
     assert!(agent.ok(&["image", "list"]).contains("<none>"));
     forget(&agent);
     let loaded = agent.ok(&["image", "load", "-name", "my/app:3", &zipped]);
     assert!(loaded.contains("docker.io/my/app:3"), "{loaded}");
     forget(&agent);
-    // From standard input, and a directory by a relative path.
+    // Load from stdin, and a directory by relative path.
     let out = stead(&agent, &["image", "load", "-"], Some(&fs::read(&docker).unwrap()), &[]);
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     forget(&agent);
@@ -368,17 +369,17 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     let good = fs::read(&oci).unwrap();
     let half = &good[..good.len() / 2];
     let mut changed = good.clone();
-    // In the middle of the larger layer, so of no header.
+    // Corrupt the middle of the larger layer, away from any tar header.
     let middle = good.len() / 2;
     changed[middle..middle + 64].fill(0x55);
     let empty = tar::Builder::new(Vec::new()).into_inner().unwrap();
     let bad_zip = [&[0x1f, 0x8b][..], &[7; 500]].concat();
     for (bytes, told) in [
-        (half, "the archive ends in the middle of `blobs/"),
+        (half, "the archive is truncated in `blobs/"),
         (&changed, "sha256:"),
         (b"no archive at all, whatever its length may be", "not a tar archive"),
-        (&empty, "it is not an image"),
-        (&bad_zip, "cannot be decompressed"),
+        (&empty, "not an image: found neither"),
+        (&bad_zip, "failed to decompress the archive"),
         (b"", "archive"),
     ] {
         let out = stead(&agent, &["image", "load", "-"], Some(bytes), &[]);
@@ -392,9 +393,9 @@ fn a_broken_archive_is_refused_and_leaves_nothing() {
     assert!(told.contains("image reference `Bad Name`"), "{told}");
     fs::create_dir(agent.dir().join("empty")).unwrap();
     let told = refused(&agent, &["image", "load", "empty"]);
-    assert!(told.contains("it is not an image"), "{told}");
+    assert!(told.contains("not an image: found neither"), "{told}");
     assert_eq!(images(&agent), Vec::<Value>::new());
-    wait_until("nothing is left", || leftovers(&agent) == 0 && spooled(&agent) == 0);
+    wait_until("temporary files are removed", || leftovers(&agent) == 0 && spooled(&agent) == 0);
 }
 
 #[test]
@@ -417,10 +418,10 @@ fn an_upload_or_a_pull_that_is_interrupted_leaves_nothing() {
     };
     let mut load = start(&["image", "load", "-"]);
     load.stdin.as_mut().unwrap().write_all(&vec![7; 3 << 20]).unwrap();
-    wait_until("the archive is on its way", || spooled(&agent) == 1);
+    wait_until("the upload has started", || spooled(&agent) == 1);
     load.kill().unwrap();
     load.wait().unwrap();
-    wait_until("the archive is gone", || spooled(&agent) == 0 && leftovers(&agent) == 0);
+    wait_until("the upload is removed", || spooled(&agent) == 0 && leftovers(&agent) == 0);
     let noise: Vec<u8> =
         (0..400_000_u32).map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes()[1]).collect();
     let image = Built::new(vec![Layer::new().file("noise", noise, 0o644).end(Compression::Plain)]);
@@ -430,10 +431,10 @@ fn an_upload_or_a_pull_that_is_interrupted_leaves_nothing() {
     let path = blob_path("app", &image.layers[0].digest());
     fake.answer(path, Answer { gate: Some(gate), ..Answer::ok(bytes) });
     let mut pull = start(&["image", "pull", &format!("{}/app:1", fake.host)]);
-    wait_until("the layer is on its way", || leftovers(&agent) == 1);
+    wait_until("the layer download has started", || leftovers(&agent) == 1);
     pull.kill().unwrap();
     pull.wait().unwrap();
-    wait_until("the layer is given up", || leftovers(&agent) == 0);
+    wait_until("the layer download is cancelled", || leftovers(&agent) == 0);
     assert_eq!(images(&agent), Vec::<Value>::new());
     assert_eq!(agent.ok(&["image", "gc"]), "Removed 0 images and 0 layers: 0 B freed\n");
 }

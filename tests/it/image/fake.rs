@@ -1,4 +1,5 @@
-//! A registry that does what a test tells it to: lie, break off, wait, count.
+//! A scriptable fake registry that can serve wrong content, drop connections, stall and record
+//! requests.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -11,17 +12,17 @@ use tokio::sync::Notify;
 
 use super::fixture::{Built, digest};
 
-/// What one path answers.
+/// The response for one path.
 #[derive(Clone, Default)]
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: Vec<u8>,
-    /// Closes the connection after so many bytes of the body, the first time.
+    /// Closes the connection after this many body bytes, on the first request only.
     pub(super) break_after: Option<usize>,
-    /// Holds the rest of the body back after half of it, until told.
+    /// Stalls after half of the body until notified.
     pub(super) gate: Option<Arc<Notify>>,
-    /// Goes on for as long as somebody listens, whatever the body is.
+    /// Ignores `body` and sends data until the client disconnects.
     pub(super) endless: bool,
 }
 
@@ -34,9 +35,9 @@ impl Answer {
 #[derive(Default)]
 struct Shared {
     answers: Mutex<HashMap<String, Answer>>,
-    /// Paths asked for, each with the range and authorization it was asked with.
+    /// The requests received so far.
     asked: Mutex<Vec<Asked>>,
-    /// Requests must carry this `Authorization`, else they are sent to `challenge`.
+    /// The required `Authorization` value, and the challenge to send without it.
     guard: Mutex<Option<(String, String)>>,
 }
 
@@ -47,7 +48,7 @@ pub(super) struct Asked {
     pub(super) authorization: Option<String>,
 }
 
-/// Serves until dropped.
+/// A fake registry that serves until dropped.
 pub(super) struct Fake {
     pub(super) host: String,
     shared: Arc<Shared>,
@@ -59,7 +60,7 @@ impl Fake {
         Self::serve(None).await
     }
 
-    /// With TLS, as `localhost`.
+    /// Starts a registry with TLS, on `localhost`.
     pub(super) async fn start_tls(config: rustls::ServerConfig) -> Self {
         Self::serve(Some(tokio_rustls::TlsAcceptor::from(Arc::new(config)))).await
     }
@@ -94,7 +95,7 @@ impl Fake {
         self.shared.answers.lock().unwrap().insert(path.into(), answer);
     }
 
-    /// Serves an image honestly.
+    /// Serves a correct copy of an image.
     pub(super) fn serve_image(&self, repository: &str, tag: &str, image: &Built) {
         let media_type = ("Content-Type", "application/vnd.oci.image.manifest.v1+json".to_owned());
         let manifest = Answer { headers: vec![media_type], ..Answer::ok(image.manifest.clone()) };
@@ -105,7 +106,7 @@ impl Fake {
         }
     }
 
-    /// Wants `authorization` on every request, and tells who comes without it where to get one.
+    /// Requires `authorization` on every request, and responds with `challenge` otherwise.
     pub(super) fn guard(&self, authorization: &str, challenge: &str) {
         *self.shared.guard.lock().unwrap() = Some((authorization.to_owned(), challenge.to_owned()));
     }
@@ -205,7 +206,7 @@ where
     stream.write_all(first).await?;
     stream.flush().await?;
     if let Some(gate) = answer.gate {
-        // Either the test opens the gate or the other side goes away.
+        // Wait until the test opens the gate or the client disconnects.
         let mut gone = [0];
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! Images in the making, and the places they go to.
+//! Builders for test images, and temporary stores.
 
 use std::fs;
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use stead_sys::command::command;
 
 use crate::e2e::eventually;
 
-/// Whether the test can run; says why when not.
+/// Whether the test runs as root. Prints a skip notice if not.
 pub(super) fn is_root() -> bool {
     let root = nix::unistd::geteuid().is_root();
     if !root {
@@ -29,12 +29,12 @@ pub(super) fn digest(bytes: &[u8]) -> String {
     format!("sha256:{:x}", Sha256::digest(bytes))
 }
 
-/// A blob and what descriptors say of it.
+/// A layer blob and its descriptor fields.
 #[derive(Clone)]
 pub(super) struct Blob {
     pub(super) bytes: Vec<u8>,
     pub(super) media_type: &'static str,
-    /// Of the uncompressed archive.
+    /// Digest of the uncompressed archive.
     pub(super) diff_id: String,
 }
 
@@ -51,7 +51,7 @@ pub(super) enum Compression {
     Zstd,
 }
 
-/// A layer: archives entry by entry.
+/// Builds a layer entry by entry.
 pub(super) struct Layer(tar::Builder<Vec<u8>>);
 
 impl Layer {
@@ -109,7 +109,7 @@ impl Layer {
     }
 }
 
-/// An image of some layers: its configuration and manifest as bytes.
+/// A test image: its layers, config and manifest.
 #[derive(Clone)]
 pub(super) struct Built {
     pub(super) layers: Vec<Blob>,
@@ -167,12 +167,13 @@ impl Built {
     }
 }
 
-/// Two layers, the second of which changes the first: a shell that runs, and something to look at.
+/// Returns a runnable busybox image whose second layer overrides and deletes files of the first.
 pub(super) fn busybox() -> Built {
     busybox_with(Compression::Zstd)
 }
 
-/// The same, its second layer compressed as told: docker's formats know no zstd.
+/// Like [`busybox`], with a chosen compression for the second layer. Docker's formats do not
+/// support zstd.
 pub(super) fn busybox_with(second: Compression) -> Built {
     let lower = Layer::new()
         .dir("bin")
@@ -194,15 +195,16 @@ pub(super) fn busybox_with(second: Compression) -> Built {
     Built::new(vec![lower.end(Compression::Gzip), upper.end(second)])
 }
 
-/// A program that another test is just starting has a copy of the last store's lock until it runs.
+/// Retries while the store is locked. A process that another test is spawning holds a copy of the
+/// previous store's lock until it execs.
 fn once_free(open: impl Fn() -> Result<Store, ImageError>) -> Store {
-    eventually("the store is free", || match open() {
+    eventually("the store is unlocked", || match open() {
         Err(ImageError::Locked { .. }) => None,
         opened => Some(opened.unwrap()),
     })
 }
 
-/// A store in a directory of its own.
+/// A temporary directory for a store and its inputs.
 pub(super) struct Place {
     pub(super) dir: tempfile::TempDir,
 }
@@ -228,7 +230,7 @@ impl Place {
         Store::open(&self.path("store"), StoreConfig { registry, ..StoreConfig::default() })
     }
 
-    /// A store that may speak HTTP with one registry.
+    /// Opens a store that may use plain HTTP with one registry.
     pub(super) fn store_for(&self, host: &str) -> Store {
         once_free(|| self.try_store_for(host))
     }
@@ -240,7 +242,7 @@ impl Place {
         })
     }
 
-    /// What is in the temporary directory of the store.
+    /// Counts the entries in the store's temporary directory.
     pub(super) fn leftovers(&self) -> usize {
         fs::read_dir(self.path("store/tmp")).unwrap().count()
     }
@@ -259,11 +261,11 @@ pub(super) async fn ensure(
     store.ensure(&request, &Progress::none()).await
 }
 
-/// Waits until `condition` holds, at most ten seconds.
+/// Waits up to ten seconds for `condition`.
 pub(super) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = stead_sys::clock::monotonic() + std::time::Duration::from_secs(10);
     while !condition() {
-        assert!(stead_sys::clock::monotonic() < deadline, "{what}: not within ten seconds");
+        assert!(stead_sys::clock::monotonic() < deadline, "{what}: timed out after ten seconds");
         std::thread::yield_now();
         std::thread::park_timeout(std::time::Duration::from_millis(5));
     }

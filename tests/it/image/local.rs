@@ -1,4 +1,4 @@
-//! Images in files, as other tools write them.
+//! Tests of images in local files, as other tools write them.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -39,7 +39,7 @@ fn a_layout_directory_is_read_again_when_it_has_changed() {
         let none =
             ensure(&store, &format!("{name}:v3"), PullPolicy::IfNotPresent).await.unwrap_err();
         assert_eq!(none.kind(), Kind::NotFound);
-        // What was taken stays usable when the directory is gone.
+        // The stored image stays usable after the directory is deleted.
         fs::remove_dir_all(place.path("layout")).unwrap();
         assert_eq!(ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap().id, one.id);
     });
@@ -55,7 +55,7 @@ fn names_are_written_only_when_one_is_new() {
     let name = format!("oci:{}", place.path("layout").display());
     let names = place.path("store").join("names.json");
     let store = place.store();
-    // The file is replaced, so one that is held open has no name afterwards.
+    // The file is replaced atomically, so an open handle to the old one has no links afterwards.
     let is_written_for = async |name: &str| {
         let before = fs::File::open(&names).unwrap();
         ensure(&store, name, PullPolicy::Always).await.unwrap();
@@ -90,13 +90,13 @@ fn archives_of_both_kinds_are_taken_plain_and_compressed() {
         let saved = ensure(&store, &format!("{docker}:team/app:1"), PullPolicy::IfNotPresent)
             .await
             .unwrap();
-        // The same layers: nothing was unpacked again.
+        // The layers are shared, so nothing was unpacked again.
         assert_eq!((saved.layers.len(), place.layers()), (2, 2));
         let none = ensure(&store, &format!("{docker}:team/app:2"), PullPolicy::IfNotPresent)
             .await
             .unwrap_err();
         assert!(
-            chain(&none).contains("no image `team/app:2`: it has docker.io/team/app:1"),
+            chain(&none).contains("no image `team/app:2` found; available: docker.io/team/app:1"),
             "{}",
             chain(&none)
         );
@@ -110,7 +110,7 @@ fn archives_of_both_kinds_are_taken_plain_and_compressed() {
             ensure(&store, "mine:1", PullPolicy::Never).await.unwrap().id.to_string(),
             image.id()
         );
-        // Without a name that says more than a tag, it is known by its id.
+        // An image with only a bare tag is identified by its ID.
         let unnamed = store.load(&place.path("layout"), None, &Progress::none()).await.unwrap();
         assert_eq!(unnamed[0].reference, Reference::Id(unnamed[0].id));
     });
@@ -137,7 +137,7 @@ fn what_is_not_an_image_is_told_by_what_is_missing() {
                 .await
                 .contains("neither `index.json` nor `manifest.json`")
         );
-        assert!(told(format!("oci:{}", path("nowhere"))).await.contains("cannot open"));
+        assert!(told(format!("oci:{}", path("nowhere"))).await.contains("failed to open"));
         assert!(
             told(format!("docker-archive:{}", path("text.tar")))
                 .await
@@ -146,12 +146,12 @@ fn what_is_not_an_image_is_told_by_what_is_missing() {
         fs::remove_file(place.path("layout/blobs/sha256").join(blob)).unwrap();
         let missing = told(format!("oci:{}", path("layout"))).await;
         assert!(missing.contains(&format!("`blobs/sha256/{blob}` is missing")), "{missing}");
-        // A link in a layout does not lead out of it.
+        // A symlink in a layout cannot escape it.
         std::os::unix::fs::symlink("/etc/hostname", place.path("layout/blobs/sha256").join(blob))
             .unwrap();
         let link = told(format!("oci:{}", path("layout"))).await;
-        assert!(link.contains("cannot be read"), "{link}");
-        // A pipe does not hold the agent up.
+        assert!(link.contains("failed to read `blobs/sha256/"), "{link}");
+        // A FIFO does not block the agent.
         fs::remove_file(place.path("layout/blobs/sha256").join(blob)).unwrap();
         nix::unistd::mkfifo(
             &place.path("layout/blobs/sha256").join(blob),

@@ -1,4 +1,5 @@
-//! Images: made here from hand-written archives and busybox, served by a real registry and by one that lies.
+//! Image tests. Images are built from generated archives and busybox, and served by a real registry
+//! and by a misbehaving fake.
 
 mod commands;
 mod fake;

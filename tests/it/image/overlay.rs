@@ -1,4 +1,4 @@
-//! Layers mounted by overlayfs, and looked at.
+//! Tests that mount layers with overlayfs.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -10,7 +10,7 @@ use stead_sys::error::chain;
 
 use super::fixture::{Built, Compression, Layer, Place, busybox, ensure, is_root, runtime};
 
-/// A mount that goes when the test does.
+/// Unmounts on drop.
 struct Mounted(PathBuf);
 
 impl Drop for Mounted {
@@ -20,7 +20,7 @@ impl Drop for Mounted {
 }
 
 fn directories(place: &Place) -> [PathBuf; 3] {
-    // An overlay cannot hold the changes of another, which /tmp may be on: a tmpfs can.
+    // The upper directory cannot itself be on an overlay, which `/tmp` may be. A tmpfs works.
     ["upper", "work", "merged"].map(|name| {
         let path = place.path(name);
         fs::create_dir_all(&path).unwrap();
@@ -55,7 +55,7 @@ fn the_layers_of_an_image_are_one_file_system_that_runs() {
         names.sort();
         names
     };
-    // Whiteouts and what they hide are not seen.
+    // Whiteouts and the entries they hide are invisible.
     assert_eq!(names("etc"), ["motd"]);
     assert_eq!(names("data"), ["new"]);
     let inode = |path: &str| fs::metadata(merged.join(path)).unwrap().ino();
@@ -100,7 +100,8 @@ fn as_many_layers_as_an_image_may_have_are_mounted() {
     let place = Place::new();
     let layers: Vec<PathBuf> = (0..127)
         .map(|n| {
-            // As long as the paths of a real store, and with what mount options would trip over.
+            // Use paths as long as a real store's, with characters that are special in mount
+            // options.
             let path = place.path("layers").join(format!("{n:064}")).join("di:f,f\\");
             fs::create_dir_all(&path).unwrap();
             fs::write(path.join("top"), n.to_string()).unwrap();
@@ -115,7 +116,7 @@ fn as_many_layers_as_an_image_may_have_are_mounted() {
     assert!(merged.join("of-0").exists());
     drop(mounted);
     assert!(!merged.join("top").exists());
-    // Not mounted any more is no error.
+    // Unmounting twice is not an error.
     overlay::unmount(&merged).unwrap();
     let error = overlay::mount(&[place.path("none")], &upper, &work, &merged).unwrap_err();
     assert!(chain(&error).contains("none`: No such file"), "{}", chain(&error));

@@ -1,4 +1,4 @@
-//! Pulls from a registry that lies, breaks off and counts.
+//! Tests of pulls from the fake registry.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ use super::fixture::{
     Built, Compression, Layer, Place, busybox, digest, ensure, is_root, runtime, wait_until,
 };
 
-/// Layers with enough in them that half of one is something.
+/// Returns an image with incompressible layers, large enough to interrupt halfway.
 fn image(seed: u8, layers: usize) -> Built {
     let data = |layer: usize| -> Vec<u8> {
         let mut state = (u64::from(seed) << 32) + layer as u64 + 1;
@@ -61,7 +61,7 @@ fn a_layer_that_is_not_what_its_digest_says_is_refused_and_leaves_nothing() {
         assert_eq!(error.kind(), Kind::Invalid);
         assert_eq!(store.list(), []);
         wait_until("the temporary directory is removed", || place.leftovers() == 0);
-        // The right one is taken when it comes, and only it: the other layer is there.
+        // A retry succeeds with the correct blob, without unpacking the other layer again.
         fake.serve_image("app", "1", &image);
         let pulled = ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap();
         assert_eq!(pulled.id.to_string(), image.id());
@@ -127,10 +127,10 @@ fn what_is_no_image_is_refused_by_what_it_is() {
         for (body, told) in [
             (r#"{"schemaVersion":1,"name":"app","fsLayers":[]}"#.into(), "schema 1"),
             (r#"{"schemaVersion":2,"mediaType":"text/plain"}"#.into(), "`text/plain`"),
-            (b"<html>".to_vec(), "not JSON"),
-            (index.to_string().into_bytes(), "it has linux/s390x"),
+            (b"<html>".to_vec(), "invalid manifest JSON"),
+            (index.to_string().into_bytes(), "available: linux/s390x"),
             (windows_manifest, "for `windows`"),
-            (short.into_bytes(), "config names 1 layers, the manifest 0"),
+            (short.into_bytes(), "config lists 1 layers, but the manifest lists 0"),
         ] {
             fake.answer("/v2/app/manifests/bad", Answer::ok(body));
             let error = ensure(&store, &format!("{}/app:bad", fake.host), PullPolicy::Always)
@@ -162,7 +162,7 @@ fn the_platform_of_this_machine_is_taken_from_an_index() {
             .await
             .unwrap();
         assert_eq!(pulled.id.to_string(), ours.id());
-        // Another one is taken when it is asked for, and does not take the name away from ours.
+        // Another platform can be requested, and does not replace the host's image under that name.
         let reference: Reference = format!("{}/app:multi", fake.host).parse().unwrap();
         let platform = Some("linux/s390x".parse().unwrap());
         let request = Request { platform, ..Request::new(reference.clone()) };
@@ -186,7 +186,7 @@ fn a_broken_download_goes_on_where_it_broke() {
         ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent).await.unwrap();
         let asked = fake.asked(&path);
         assert_eq!(asked.len(), 2, "{asked:?}");
-        // What had arrived in full chunks; at most what was sent.
+        // The download resumes after the last complete chunk, so at most at the break.
         let from: usize = asked[1].range.as_ref().unwrap()["bytes=".len()..]
             .trim_end_matches('-')
             .parse()
@@ -205,7 +205,7 @@ fn what_is_asked_for_twice_at_once_is_fetched_once() {
         let store = place.store_for(&fake.host);
         let names: Vec<String> =
             ["app:1", "app:1", "app:2", "other:1"].map(|n| format!("{}/{n}", fake.host)).into();
-        // Each in a task of its own, as a node's tasks ask.
+        // Use a separate tokio task for each pull, as task runners do.
         let mut pulls = tokio::task::JoinSet::new();
         for name in names {
             let store = store.clone();
@@ -242,13 +242,13 @@ fn an_image_of_known_layers_costs_two_requests_and_an_unchanged_one_less() {
         assert_eq!(fake.asked("/v2/app/manifests/1").len(), 2);
         ensure(&store, &name, PullPolicy::IfNotPresent).await.unwrap();
         assert_eq!(fake.asked("/v2/app/manifests/1").len(), 2);
-        // The tag moves: the new image is taken, the layers they share are not.
+        // After the tag moves, the new image is pulled but shared layers are not.
         fake.serve_image("app", "1", &second);
         let moved = ensure(&store, &name, PullPolicy::Always).await.unwrap();
         assert_eq!(moved.id.to_string(), second.id());
         assert_eq!(moved.layers[..2], one.layers[..]);
         assert_eq!(fake.asked(&blob_path("app", &first.layers[0].digest())).len(), 1);
-        // The old one lost its name, and is there as long as it is used.
+        // The old image has lost its name but stays while it is in use.
         assert!(
             store
                 .list()
@@ -308,7 +308,7 @@ fn a_pull_given_up_leaves_only_whole_layers() {
         given_up.await.unwrap();
         until(|| place.leftovers() == 0).await;
         drop(store);
-        // The thread that was unpacking may hold the store a little longer.
+        // The unpacking thread may hold the store a little longer.
         let mut store = None;
         until(|| {
             store = place.try_store_for(&fake.host).ok();
@@ -329,7 +329,7 @@ async fn until(mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// The other half of the next test, in a process that can be killed.
+/// The child process of the next test.
 #[test]
 fn a_pull_for_the_parent_to_kill() {
     let (Some(host), Some(dir)) =
@@ -416,7 +416,8 @@ fn a_hostile_layer_is_told_by_image_layer_and_entry() {
         let ImageError::Layer { source, .. } = &error else { panic!("{error:?}") };
         assert!(matches!(**source, LayerError::Entry { .. }));
         let wanted = format!(
-            "image `{}/app:1`: layer `{}`: entry `../../evil`: refused: path leads out of the image with `..`",
+            "image `{}/app:1`: layer `{}`: entry `../../evil`: refused: path escapes the \
+             image with `..`",
             fake.host, image.layers[0].diff_id
         );
         assert_eq!(chain(&error), wanted);
@@ -441,7 +442,7 @@ fn a_token_is_fetched_with_the_password_where_the_registry_says() {
         store.ensure(&Request::new(reference.clone()).auth(auth), &Progress::none()).await.unwrap();
         let asked = fake.asked("/token?scope=repository%3Aapp%3Apull&service=fake");
         assert_eq!(asked[0].authorization.as_deref(), Some("Basic dXNlcjpwYXNz"));
-        // A token given by hand is used as it is.
+        // An explicit bearer token is sent unchanged.
         let place = Place::new();
         let store = place.store_for(&fake.host);
         let auth = Auth::Bearer("secret-token".into());
@@ -482,14 +483,14 @@ fn a_password_goes_only_where_it_is_asked_for_and_a_token_is_used_until_it_is_re
         }
         let password = Some("Basic dXNlcjpwYXNz");
         assert!(fake.asked(path).iter().all(|asked| asked.authorization.as_deref() != password));
-        // Where tokens are given without TLS and the registry is none that may, nobody goes with a password.
+        // The password is never sent to a token realm that uses neither HTTPS nor permitted HTTP.
         fake.guard("Bearer third", r#"Bearer realm="ftp://127.0.0.1/token""#);
         let error = pull().await.unwrap_err();
-        assert!(chain(&error).contains("where there is no TLS"), "{}", chain(&error));
+        assert!(chain(&error).contains("the token realm does not use TLS"), "{}", chain(&error));
         fake.answer("/token", Answer::ok("{}"));
         fake.guard("Bearer third", &challenge);
         let error = pull().await.unwrap_err();
-        assert!(chain(&error).contains("it gave no token"), "{}", chain(&error));
+        assert!(chain(&error).contains("the token response contains no token"), "{}", chain(&error));
     });
 }
 
@@ -534,14 +535,14 @@ fn an_answer_without_end_is_cut_off() {
         };
         fake.answer("/v2/app/manifests/endless", endless(200));
         too_long(&pull("endless").await, "manifest");
-        // Refused for its length, before a byte of it has come.
+        // Rejected by its `Content-Length`, before the body is read.
         let gate = Some(Arc::new(Notify::new()));
         let long = Answer { gate, ..Answer::ok(vec![b' '; (4 << 20) + 1]) };
         fake.answer("/v2/app/manifests/long", long);
         too_long(&pull("long").await, "manifest");
-        // As long as it may be: then only what it says counts.
+        // A manifest exactly at the limit is read and parsed.
         fake.answer("/v2/app/manifests/most", Answer::ok(vec![b' '; 4 << 20]));
-        assert!(chain(&pull("most").await).contains("not JSON"));
+        assert!(chain(&pull("most").await).contains("invalid manifest JSON"));
         fake.answer("/v2/app/manifests/error", endless(500));
         assert_eq!(pull("error").await.kind(), Kind::Busy);
         fake.serve_image("app", "config", &image);
@@ -579,7 +580,7 @@ fn a_registry_that_cannot_be_had_is_told_by_the_reason() {
             .await
             .unwrap_err();
         assert_eq!(busy.kind(), Kind::Busy, "{}", chain(&busy));
-        // Not listed as insecure: spoken to with TLS, which it has not, on loopback too.
+        // A registry that is not listed as insecure is contacted with TLS, even on loopback.
         let error = ensure(
             &Place::new().store(),
             &format!("{}/app:1", fake.host),
@@ -632,7 +633,7 @@ fn a_registry_is_trusted_by_the_authority_it_is_given() {
     });
 }
 
-/// Run by itself below, with proxies in its environment.
+/// Re-runs itself in a child process with proxy variables set.
 #[test]
 fn a_proxy_in_the_environment_is_not_used() {
     if std::env::var_os("http_proxy").is_some() {
@@ -643,7 +644,7 @@ fn a_proxy_in_the_environment_is_not_used() {
             ensure(&store, &format!("{}/app:1", fake.host), PullPolicy::IfNotPresent)
                 .await
                 .unwrap();
-            // One that is set is used, and says so by not being there.
+            // A configured proxy is used: this one is unreachable, so the pull fails.
             let place = Place::new();
             let store = place.store_with(&RegistryConfig {
                 insecure: vec![fake.host.clone()],

@@ -1,4 +1,4 @@
-//! A real registry, filled by another tool.
+//! Tests against a real registry, populated with skopeo.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use super::fixture::{
     Built, Compression, Layer, Place, busybox, digest, ensure, is_root, runtime, skopeo, wait_until,
 };
 
-/// docker's registry on a port of its own, ended by its pid.
+/// A `docker-registry` process on its own port, killed on drop.
 pub(super) struct Registry {
     pub(super) host: String,
     child: Child,
@@ -21,14 +21,14 @@ pub(super) struct Registry {
 
 impl Drop for Registry {
     fn drop(&mut self) {
-        // Both fail only when it has ended by itself.
+        // These fail only if the process has already exited.
         let _ended = self.child.kill();
         let _reaped = self.child.wait();
     }
 }
 
 impl Registry {
-    /// Started, unless it is not installed.
+    /// Starts a registry, or returns `None` if it is not installed or the test is not run as root.
     pub(super) fn start(users: Option<&str>) -> Option<Self> {
         if !is_root() {
             return None;
@@ -98,7 +98,7 @@ fn an_image_is_pulled_by_tag_and_by_digest() {
         assert_eq!(missing.kind(), Kind::NotFound);
         assert!(chain(&missing).contains("team/busybox:none"), "{}", chain(&missing));
     });
-    // What docker's own tools make of it: a manifest of schema 2.
+    // A Docker schema 2 manifest, as Docker's own tools push.
     let docker_place = Place::new();
     let layer = Layer::new().file("docker", "docker", 0o644).end(Compression::Gzip);
     Built::new(vec![layer]).write_layout(&docker_place.path("layout"), "v1");
@@ -160,7 +160,7 @@ fn a_password_opens_a_private_registry() {
             assert_eq!(error.kind(), Kind::Denied, "{}", chain(&error));
             assert!(!chain(&error).contains("wrong,"), "{}", chain(&error));
         }
-        // The right one works after a wrong one was used with the same registry.
+        // The correct password works after a wrong one was used with the same registry.
         store
             .ensure(&Request::new(reference.clone()).auth(basic("pass")), &Progress::none())
             .await

@@ -1,4 +1,4 @@
-//! What stays in the store and what goes.
+//! Tests of retention, garbage collection and recovery in the image store.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ fn layer(text: &str) -> Blob {
     Layer::new().file(text, text, 0o644).end(Compression::Gzip)
 }
 
-/// Two images in a layout that share a layer.
+/// Writes a layout with two images that share a layer.
 fn two_images(place: &Place) -> [String; 2] {
     let layout = place.path("layout");
     Built::new(vec![layer("base"), layer("a")]).write_layout(&layout, "one");
@@ -55,7 +55,7 @@ fn an_image_in_use_is_not_removed_and_a_shared_layer_stays() {
         assert!(second.layers.iter().all(|layer| layer.is_dir()));
         let error = store.remove(&reference(&one)).await.unwrap_err();
         assert_eq!(error.kind(), Kind::NotFound);
-        // Gone also for the next process.
+        // The removal persists after reopening.
         drop(second);
         drop(store);
         assert_eq!(place.store().list().len(), 1);
@@ -74,7 +74,7 @@ fn what_tasks_ran_goes_after_its_time_unless_somebody_brought_it_by_hand() {
         let store = place.store();
         let loaded = store.load(&archive, None, &Progress::none()).await.unwrap();
         drop((loaded, store));
-        // Known also to the next process.
+        // The loaded flag persists after reopening.
         let store = place.store();
         Built::new(vec![layer("c")]).write_layout(&place.path("other"), "three");
         let third = take(&store, &format!("oci:{}:three", place.path("other").display())).await;
@@ -166,13 +166,14 @@ fn what_is_damaged_is_left_out_and_comes_back_with_the_next_pull() {
             let second = take(&store, &two).await;
             (second.id, second.layers[1].clone())
         };
-        // Under a running agent: a layer is deleted by hand.
+        // Delete a layer while the store is open.
         fs::remove_dir_all(&own_layer).unwrap();
         assert!(store.get(&reference(&two)).is_none());
         fs::remove_dir_all(own_layer.parent().unwrap()).unwrap();
         assert_eq!(take(&store, &two).await.layers[1], own_layer);
         drop(store);
-        // While it was away: a record is torn, a layer is gone, names are lost, and something unknown lies about.
+        // While the store is closed: truncate a record, delete a layer, empty the names file and
+        // add unknown entries.
         fs::write(place.path("store/images").join(format!("{}.json", first.hex())), "{").unwrap();
         fs::remove_dir_all(own_layer.parent().unwrap()).unwrap();
         fs::write(place.path("store/names.json"), "").unwrap();
@@ -201,10 +202,10 @@ fn after_a_power_cut_only_layers_of_whole_images_are_believed() {
         let record = place.path("store/images").join(format!("{}.json", second.id.hex()));
         let (kept, doubtful) = (first.layers[1].clone(), second.layers[1].clone());
         drop((first, second, store));
-        // As if the second pull had been cut off before it was written down.
+        // Simulate a crash before the second image's record was written.
         fs::remove_file(record).unwrap();
         let store = place.store();
-        assert!(doubtful.is_dir(), "the same boot: a crash tears nothing");
+        assert!(doubtful.is_dir(), "unreferenced layers must survive a process crash");
         drop(store);
         fs::write(place.path("store/boot"), "another boot").unwrap();
         let store = place.store();
@@ -213,7 +214,7 @@ fn after_a_power_cut_only_layers_of_whole_images_are_believed() {
     });
 }
 
-/// A file system of two mebibytes.
+/// A 2 MiB tmpfs.
 struct Small(std::path::PathBuf);
 
 impl Small {
@@ -246,7 +247,7 @@ fn an_image_that_does_not_fit_leaves_room_for_one_that_does() {
         let store = place.store();
         let error = ensure(&store, &name("big"), PullPolicy::IfNotPresent).await.unwrap_err();
         let told = chain(&error);
-        assert!(told.contains("entry `big`: cannot be written: No space left on device"), "{told}");
+        assert!(told.contains("entry `big`: failed to write the file: No space left on device"), "{told}");
         assert_eq!((error.kind(), place.leftovers()), (Kind::Internal, 0));
         take(&store, &name("small")).await;
     });

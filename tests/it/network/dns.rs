@@ -1,5 +1,4 @@
-//! Who answers what tasks ask at their gateway: the agent while there is one that they reach, else a resolver of the
-//! host's.
+//! Routing of tasks' DNS queries: to the agent while it is reachable, otherwise to a host resolver.
 
 use std::time::Duration;
 
@@ -10,14 +9,15 @@ use super::harness::{CLIENT, HOST, Namespace, World, bridge, inside, within};
 const GATEWAY: &str = "172.26.64.1";
 const DNS: u16 = 4653;
 
-/// The client machine is the host's resolver.
+/// Uses the client namespace as the host's resolver.
 fn config(world: &World, dns_port: Option<u16>) -> NetworkConfig {
     let resolv_conf = world.runtime_dir().join("resolv.conf");
     std::fs::write(&resolv_conf, format!("nameserver 127.0.0.53\nnameserver {CLIENT}\n")).unwrap();
     NetworkConfig { dns_port, resolv_confs: vec![resolv_conf], ..world.config() }
 }
 
-/// Waits until who answers `from` sees it with that address: the agent the task's own, another machine the host's.
+/// Waits until the DNS server sees queries from `source`. The agent sees the task's address, and an
+/// external resolver sees the host's.
 async fn until_seen(from: &Namespace, as_whom: &str) {
     let (from, as_whom) = (from.clone(), as_whom.to_owned());
     within(Duration::from_secs(5), &format!("seen as {as_whom}"), move || {
@@ -42,8 +42,8 @@ fn tasks_always_have_an_answer_from_the_agent_while_there_is_one() {
         let (task, own) = (inside(&status), status.address.unwrap().to_string());
         until_seen(&task, &own).await;
 
-        // The agent ends, and nobody tidies up after it. (Processes that other tests are just starting have copies of its
-        // sockets for a moment.)
+        // The agent exits without cleaning up. Processes forked by other tests can briefly hold
+        // copies of its sockets.
         drop(agent);
         network.close().await;
         until_seen(&task, HOST).await;
@@ -52,7 +52,7 @@ fn tasks_always_have_an_answer_from_the_agent_while_there_is_one() {
         let network = open(&world, vec![status.plan.clone()], Some(DNS)).await;
         until_seen(&task, &own).await;
 
-        // One that answers no names leaves them to the host's resolver.
+        // With DNS disabled on the agent, queries go to the host's resolver.
         drop(agent);
         network.close().await;
         let network = open(&world, vec![status.plan], None).await;
@@ -79,7 +79,7 @@ EOF",
         let (task, own) = (inside(&status), status.address.unwrap().to_string());
         until_seen(&task, HOST).await;
 
-        // As advised. That something changed is noticed, and tried.
+        // Add the suggested rule. The actor detects the change and probes again.
         world.host.sh("nft insert rule ip filter INPUT iifname stead0 meta l4proto '{ tcp, udp }' th dport 4653 accept");
         until_seen(&task, &own).await;
         network.teardown("names").await.unwrap();

@@ -1,4 +1,4 @@
-//! Another program's firewall that drops what is forwarded, as Docker's and ufw's do.
+//! Behaviour under another firewall that drops forwarded packets, as Docker and ufw do.
 
 use std::time::Duration;
 
@@ -26,14 +26,15 @@ fn a_published_port_survives_a_drop_policy_and_the_operator_is_told() {
         let mut reach = network.reach();
         let found =
             tokio::time::timeout(Duration::from_secs(5), reach.wait_for(|r| *r == Reach::Proxied));
-        drop(found.await.expect("the drop is noticed").unwrap());
+        drop(found.await.expect("the probe detects the drop policy").unwrap());
 
-        // What breaks: nothing that is forwarded gets out.
+        // Outbound traffic is dropped.
         let (outside, outward) = (world.client.serve(9000), own.clone());
         assert!(blocking(move || outward.tcp(CLIENT, 9000)).await.is_err());
         drop(outside);
 
-        // Through the held socket, so with the bridge's address, but it answers: from outside, here, and inside.
+        // The userland proxy hides the client's address, but the port responds from the LAN, the
+        // host and the allocation.
         for (from, to) in
             [(&world.client, HOST), (&world.host, "127.0.0.1"), (&world.host, "::1"), (&own, HOST)]
         {
@@ -42,7 +43,8 @@ fn a_published_port_survives_a_drop_policy_and_the_operator_is_told() {
             assert!(answers.0.is_ok() && answers.1.is_ok(), "{answers:?}");
         }
 
-        // The operator lets the bridge through, as advised; the client's address is back by itself.
+        // Once the operator adds the suggested rules, DNAT resumes and preserves the client's
+        // address.
         let host = world.host.clone();
         blocking(move || {
             host.sh("nft insert rule ip filter FORWARD iifname stead0 accept
@@ -59,7 +61,7 @@ fn a_published_port_survives_a_drop_policy_and_the_operator_is_told() {
     });
 }
 
-/// As Docker makes its chains, with a rule of the operator's.
+/// Returns commands that create Docker's chains, with one operator rule.
 fn docker(iptables: &str) -> String {
     format!(
         "{iptables} -N DOCKER-USER; {iptables} -A DOCKER-USER -s 10.77.0.9 -j DROP; {iptables} -A DOCKER-USER -j RETURN
@@ -80,7 +82,7 @@ fn docker_lets_the_bridge_through(iptables: &'static str) {
             .unwrap();
         let own = inside(&status);
         let (_server, _outside) = (own.serve(80), world.client.serve(9000));
-        within(Duration::from_secs(5), "the world is reached", move || {
+        within(Duration::from_secs(5), "outbound traffic passes", move || {
             own.tcp(CLIENT, 9000).is_ok_and(|seen| seen == HOST)
         })
         .await;
@@ -90,12 +92,12 @@ fn docker_lets_the_bridge_through(iptables: &'static str) {
         let during = blocking(chain.clone()).await;
         assert!(
             during.lines().nth(1) == before.lines().nth(1),
-            "the operator's word is first: {during}"
+            "the operator's rule stays first: {during}"
         );
 
         network.teardown("docker").await.unwrap();
         network.remove_all().await.unwrap();
-        assert_eq!(blocking(chain).await, before, "nothing of ours is left there");
+        assert_eq!(blocking(chain).await, before, "stead's rules are removed");
     });
 }
 

@@ -1,4 +1,5 @@
-//! Namespaces, servers in them, and questions to these servers. All of it is gone when the values are dropped.
+//! Test harness: network namespaces, with servers and clients in them. Everything is cleaned up on
+//! drop.
 
 use std::fs::File;
 use std::io::{Read as _, Result};
@@ -21,7 +22,7 @@ pub(super) const HOST_V6: &str = "fd77::1";
 pub(super) const CLIENT: &str = "10.77.0.2";
 pub(super) const CLIENT_V6: &str = "fd77::2";
 
-/// A network namespace that lives as long as this value or a process in it.
+/// A network namespace that lives as long as this value or any process in it.
 #[derive(Clone)]
 pub(super) struct Namespace(Arc<File>);
 
@@ -54,7 +55,7 @@ impl Namespace {
         })
     }
 
-    /// Runs a command line in the namespace and returns what it printed; panics when it fails.
+    /// Runs a shell command in the namespace and returns its stdout. Panics on failure.
     pub(super) fn sh(&self, line: &str) -> String {
         let line = line.to_owned();
         self.run(move || {
@@ -65,7 +66,7 @@ impl Namespace {
         })
     }
 
-    /// What the server behind `address` says the client's address is.
+    /// Connects over TCP and returns the source address that the server saw.
     pub(super) fn tcp(&self, address: &str, port: u16) -> Result<String> {
         let address = SocketAddr::new(address.parse().unwrap(), port);
         self.run(move || {
@@ -77,7 +78,7 @@ impl Namespace {
         })
     }
 
-    /// The same over UDP.
+    /// Like [`Self::tcp`], over UDP.
     pub(super) fn udp(&self, address: &str, port: u16) -> Result<String> {
         let address = SocketAddr::new(address.parse().unwrap(), port);
         self.run(move || {
@@ -93,12 +94,12 @@ impl Namespace {
         })
     }
 
-    /// Serves TCP and UDP on `port`: everybody is told their own address.
+    /// Starts a TCP and UDP server on `port` that replies with each client's address.
     pub(super) fn serve(&self, port: u16) -> Server {
         self.serve_at("::", port)
     }
 
-    /// The same on one address.
+    /// Like [`Self::serve`], on one address.
     pub(super) fn serve_at(&self, address: &'static str, port: u16) -> Server {
         let stop = Stop::new();
         let (ready, started) = std::sync::mpsc::channel();
@@ -129,7 +130,7 @@ impl Namespace {
     }
 }
 
-/// A server in a namespace.
+/// A running test server. Stops on drop.
 pub(super) struct Server {
     stop: Stop,
     thread: Option<JoinHandle<()>>,
@@ -148,7 +149,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-/// A host and a client machine, connected.
+/// A host namespace and a client namespace, connected by a veth pair.
 #[derive(Clone)]
 pub(super) struct World {
     pub(super) host: Namespace,
@@ -156,7 +157,7 @@ pub(super) struct World {
     runtime: Arc<Runtime>,
 }
 
-/// The directory of the room's files, cleared of mounts at the end even when a test fails.
+/// The network's runtime directory. Its mounts are removed on drop, even if the test fails.
 struct Runtime(tempfile::TempDir);
 
 impl Drop for Runtime {
@@ -170,14 +171,15 @@ impl Drop for Runtime {
 }
 
 impl World {
-    /// `None`, with a word why, when not run by root.
+    /// Returns `None` and prints the reason when not run as root.
     pub(super) fn new() -> Option<Self> {
         if !nix::unistd::geteuid().is_root() {
             println!("skipped: network namespaces need root");
             return None;
         }
         let (host, client) = (Namespace::new(), Namespace::new());
-        // The veth is born in the host; its other end is pushed over by a file descriptor's path.
+        // Create the veth in the host, and place its peer in the client through the namespace's
+        // descriptor path.
         let fd = std::os::fd::AsRawFd::as_raw_fd(&*client.0);
         let path = format!("/proc/{}/fd/{fd}", std::process::id());
         host.sh(&format!(
@@ -206,7 +208,7 @@ impl World {
         self.runtime.0.path()
     }
 
-    /// Runs `test` in the host with the room open.
+    /// Runs `test` in the host namespace with an open `Network`.
     pub(super) fn with_network<F>(&self, test: impl FnOnce(Self, Network) -> F + Send + 'static)
     where
         F: Future<Output = ()>,
@@ -214,7 +216,7 @@ impl World {
         self.with_plans(Vec::new(), |world, network, _| test(world, network));
     }
 
-    /// The same, after a restart with `plans`.
+    /// Like [`Self::with_network`], recovering `plans` as after a restart.
     pub(super) fn with_plans<F>(
         &self,
         plans: Vec<NetworkPlan>,
@@ -229,7 +231,8 @@ impl World {
         });
     }
 
-    /// Opens the room when its bridge is nobody's: a process that another test is just starting has a copy of the last claim.
+    /// Opens the network once the bridge lock is free. A process forked by another test can briefly
+    /// hold a copy of the previous lock.
     pub(super) async fn open(
         &self,
         config: NetworkConfig,
@@ -244,7 +247,7 @@ impl World {
         Network::open(config, plans, &Stop::new()).await.unwrap()
     }
 
-    /// Runs `test` in the host.
+    /// Runs `test` in the host namespace.
     pub(super) fn with_runtime<F>(&self, test: impl FnOnce(Self) -> F + Send + 'static)
     where
         F: Future<Output = ()>,
@@ -264,17 +267,17 @@ pub(super) fn bridge(alloc_id: &str, ports: Vec<PortRequest>) -> NetworkRequest 
     NetworkRequest { alloc_id: alloc_id.to_owned(), mode: Mode::Bridge, hostname, dns, ports }
 }
 
-/// The namespace of an allocation.
+/// Opens an allocation's namespace.
 pub(super) fn inside(status: &NetworkStatus) -> Namespace {
     Namespace::open(status.netns.as_ref().unwrap())
 }
 
-/// Runs something that blocks, so that the runtime goes on serving.
+/// Runs blocking work off the runtime, so that the proxies keep running.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.unwrap()
 }
 
-/// Waits until `condition` holds; panics with `what` when it does not within `limit`.
+/// Waits until `condition` holds. Panics with `description` after `limit`.
 pub(super) async fn within(
     limit: Duration,
     what: &str,
@@ -288,7 +291,7 @@ pub(super) async fn within(
     })
     .await
     {
-        assert!(stead_sys::clock::monotonic() < deadline, "not within {limit:?}: {what}");
+        assert!(stead_sys::clock::monotonic() < deadline, "timed out after {limit:?}: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -1,5 +1,5 @@
-//! The network room with real links, in namespaces that each test makes for itself: a "host" in which the room is
-//! opened, and a "client" machine beside it that is also the host's way to the world.
+//! Network tests with real links. Each test creates two namespaces: a "host" that runs the network
+//! actor, and a "client" that is also the host's default gateway.
 
 mod dns;
 mod drop_policy;

@@ -1,4 +1,4 @@
-//! Published ports are held by sockets; what somebody else holds is refused by name.
+//! Port reservations, and errors that name the process using a port.
 
 use std::net::{Ipv6Addr, TcpListener, UdpSocket};
 use std::time::Duration;
@@ -22,8 +22,8 @@ fn a_published_port_cannot_be_bound_by_others_and_is_seen_by_ss() {
         let listening = blocking(move || host.sh("ss -Hltun")).await;
         assert_eq!(listening.matches("*:18080").count(), 2, "{listening}");
 
-        // Free again as soon as teardown has returned; but what other tests are just starting has copies of our
-        // sockets until it becomes another program.
+        // The port is released when teardown returns, but processes forked by other tests hold
+        // copies of the sockets until they exec.
         network.teardown("held").await.unwrap();
         let host = world.host.clone();
         within(Duration::from_millis(500), "the port is free", move || {
@@ -44,12 +44,12 @@ fn a_port_that_something_else_holds_is_refused_with_its_name_and_pid() {
         let asked = bridge("refused", vec![port("http", "0.0.0.0", 18080, 80)]);
         let error = network.setup(&asked).await.unwrap_err();
         let comm = std::fs::read_to_string("/proc/self/comm").unwrap();
-        let holder = format!("held by {} (pid {}", comm.trim(), std::process::id());
+        let holder = format!("in use by {} (pid {}", comm.trim(), std::process::id());
         assert!(error.to_string().contains(&holder), "{error}");
         assert!(error.to_string().starts_with("port `http`: 18080/tcp"), "{error}");
         assert_eq!(error.kind(), Kind::Conflict);
 
-        // Nothing is left of the attempt, and it works when the port is free.
+        // The failed setup leaves nothing behind, and succeeds once the port is free.
         assert!(!world.runtime_dir().join("netns/refused").exists());
         drop(listener);
         network.setup(&asked).await.unwrap();
@@ -108,7 +108,7 @@ fn mode_none_has_a_namespace_with_loopback_only() {
 #[test]
 fn without_root_the_room_opens_and_host_mode_works() {
     if nix::unistd::geteuid().is_root() {
-        println!("skipped: root has all rights; the other tests of this file cover it");
+        println!("skipped: this test needs a non-root user");
         return;
     }
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Who reaches a published port from where, and with which address.
+//! Reachability of published ports, and the source address that the server sees.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::harness::{
     CLIENT, CLIENT_V6, HOST, HOST_V6, Namespace, World, blocking, bridge, inside, port, within,
 };
 
-/// Asks over both transports and compares the answers.
+/// Connects over TCP and UDP and checks the source address that the server reports.
 async fn both(from: &Namespace, address: &str, number: u16, expected: &str) {
     let (from, to, expected) = (from.clone(), address.to_owned(), expected.to_owned());
     blocking(move || {
@@ -26,7 +26,7 @@ async fn neither(from: &Namespace, address: &str, number: u16) {
     let (from, to) = (from.clone(), address.to_owned());
     blocking(move || {
         let answers = (from.tcp(&to, number), from.udp(&to, number));
-        assert!(answers.0.is_err() && answers.1.is_err(), "{to}:{number} answers {answers:?}");
+        assert!(answers.0.is_err() && answers.1.is_err(), "{to}:{number} responded with {answers:?}");
     })
     .await;
 }
@@ -45,7 +45,7 @@ fn a_published_port_answers_from_everywhere_and_keeps_the_clients_address() {
             (status.address.unwrap().to_string(), status.address_v6.unwrap().to_string());
         let (gateway, gateway_v6) = ("172.26.64.1", "fd00:0:7::1");
 
-        // The box itself: loopback, its addresses, the bridge, the namespace's own address.
+        // From the host: through loopback, its addresses, the bridge and the namespace's address.
         both(&world.host, "127.0.0.1", 18080, gateway).await;
         both(&world.host, "::1", 18080, "").await;
         both(&world.host, HOST, 18080, HOST).await;
@@ -54,23 +54,23 @@ fn a_published_port_answers_from_everywhere_and_keeps_the_clients_address() {
         both(&world.host, &v4, 8080, gateway).await;
         both(&world.host, &v6, 8080, gateway_v6).await;
 
-        // Another machine: its address arrives.
+        // From another host: the source address is preserved.
         both(&world.client, HOST, 18080, CLIENT).await;
         both(&world.client, HOST_V6, 18080, CLIENT_V6).await;
 
-        // The allocation itself and a neighbour, through the published port.
+        // From the allocation itself and from a neighbour, through the published port.
         both(&own, HOST, 18080, gateway).await;
         both(&own, HOST_V6, 18080, gateway_v6).await;
         let neighbour = network.setup(&bridge("reach-b", vec![])).await.unwrap();
         both(&inside(&neighbour), HOST, 18080, gateway).await;
         both(&inside(&neighbour), &v4, 8080, &neighbour.address.unwrap().to_string()).await;
 
-        // All that without an address of the host on the ports of the bridge.
+        // The host ends of the veth links have no addresses.
         let host = world.host.clone();
         let ports = blocking(move || host.sh("ip -brief address show | grep ^vs")).await;
         assert!(ports.lines().count() == 2 && !ports.contains("fe80:"), "{ports}");
 
-        // Out into the world, with the host's address.
+        // Outbound traffic is masqueraded to the host's address.
         let _outside = world.client.serve(9000);
         both(&own, CLIENT, 9000, HOST).await;
         both(&own, CLIENT_V6, 9000, HOST_V6).await;
@@ -97,7 +97,7 @@ fn a_port_on_one_address_answers_there_and_on_loopback_only() {
         neither(&world.client, "10.78.0.1", 18080).await;
         neither(&world.client, HOST_V6, 18080).await;
 
-        // The other address has room for another allocation with the same port.
+        // Another allocation can publish the same port on a different address.
         let second =
             network.setup(&bridge("scope-2", vec![port("http", "10.78.0.1", 18080, 8080)])).await;
         let _second = inside(&second.unwrap()).serve(8080);
@@ -115,7 +115,7 @@ fn a_machine_on_the_lan_reaches_neither_loopback_nor_what_was_not_published() {
             network.setup(&bridge("guard", vec![port("http", "127.0.0.1", 18080, 8080)])).await;
         let status = status.unwrap();
         let _server = inside(&status).serve(8080);
-        // The client's own loopback is down, so it can claim that 127.0.0.1 is behind the host.
+        // The client's loopback is down, so it can route 127.0.0.1 through the host.
         let client = world.client.clone();
         blocking(move || {
             client.sh(&format!(
@@ -137,7 +137,8 @@ fn a_machine_on_the_lan_reaches_neither_loopback_nor_what_was_not_published() {
 fn a_udp_client_that_never_pauses_follows_the_port() {
     let Some(world) = World::new() else { return };
     world.with_network(|world, network| async move {
-        // It sends from one source port from before the port is published until after its allocation was replaced.
+        // The client keeps one source port from before the port is published until after the
+        // allocation is replaced.
         let asked = |id: &str| bridge(id, vec![port("dns", "0.0.0.0", 18080, 8080)]);
         let client = world.client.run(|| std::net::UdpSocket::bind((CLIENT, 5353)).unwrap());
         client.set_nonblocking(true).unwrap();

@@ -1,10 +1,10 @@
-//! The table belongs to us alone, and comes back when somebody removes it.
+//! stead's nftables table is restored after external changes, and other tables are untouched.
 
 use std::time::Duration;
 
 use super::harness::{CLIENT, HOST, Namespace, World, blocking, bridge, inside, port, within};
 
-/// How many lines our table has as `nft` lists it.
+/// Returns the number of lines in the `nft` listing of stead's table.
 fn rules(host: &Namespace) -> usize {
     host.sh("nft list table inet stead || true").lines().count()
 }
@@ -27,7 +27,8 @@ fn a_flushed_ruleset_is_repaired_within_a_second() {
         ] {
             let host = world.host.clone();
             blocking(move || host.sh(command)).await;
-            // Not by connecting: a connection that began without the table may be broken by its return.
+            // Do not poll by connecting: a connection opened without the table can break when it is
+            // restored.
             let host = world.host.clone();
             within(Duration::from_secs(1), command, move || rules(&host) == whole).await;
             let client = world.client.clone();

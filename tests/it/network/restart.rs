@@ -1,4 +1,4 @@
-//! An agent ends and another one takes over.
+//! Recovery of networks after an agent restart.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn a_running_allocation_keeps_its_network_and_is_adopted() {
     let kept = journal.recv().unwrap();
     let server = inside(&kept).serve(80);
 
-    // Between the agents: from the LAN it goes on answering.
+    // The port stays reachable from the LAN while no agent is running.
     assert_eq!(world.client.tcp(HOST, 18080).unwrap(), CLIENT);
 
     let mut vanished = kept.plan.clone();
@@ -38,7 +38,7 @@ fn a_running_allocation_keeps_its_network_and_is_adopted() {
         let answers = blocking(move || (client.tcp(HOST, 18080), client.tcp(HOST, 18081))).await;
         assert_eq!(answers.0.unwrap(), CLIENT);
         assert!(answers.1.is_err());
-        assert!(std::net::TcpListener::bind("0.0.0.0:18080").is_err(), "held again");
+        assert!(std::net::TcpListener::bind("0.0.0.0:18080").is_err(), "the port is reserved again");
 
         // Its address and port are still leased.
         let next = network.setup(&bridge("next", vec![])).await.unwrap();
@@ -71,13 +71,13 @@ fn a_port_taken_meanwhile_is_reported_and_the_allocation_goes_on() {
     let squatter = world.host.run(|| std::net::TcpListener::bind("0.0.0.0:18080").unwrap());
     world.with_plans(vec![kept.plan], |world, network, restored| async move {
         assert_eq!(restored.adopted, ["kept"]);
-        assert!(restored.unheld[0].1.to_string().contains("is held by"), "{:?}", restored.unheld);
+        assert!(restored.unheld[0].1.to_string().contains("is in use by"), "{:?}", restored.unheld);
         let client = world.client.clone();
         assert_eq!(blocking(move || client.tcp(HOST, 18080)).await.unwrap(), CLIENT);
         drop(squatter);
         let host = world.host.clone();
         let is_held = move || host.run(|| std::net::TcpListener::bind("0.0.0.0:18080").is_err());
-        within(Duration::from_secs(20), "it is held when it is free", is_held).await;
+        within(Duration::from_secs(20), "the port is reserved once it is free", is_held).await;
         network.teardown("kept").await.unwrap();
     });
 }
@@ -92,17 +92,17 @@ fn a_second_agent_neither_touches_nor_uses_the_bridge_of_the_first() {
             .unwrap();
         let _server = inside(&status).serve(80);
 
-        // With the same names: a guest.
+        // A second agent with the same bridge name cannot use the bridge.
         let stop = Stop::new();
         let (guest, restored) = Network::open(world.config(), vec![], &stop).await.unwrap();
         assert!(restored.removed.is_empty() && restored.failures.is_empty(), "{restored:?}");
         let error = guest.setup(&bridge("second", vec![])).await.unwrap_err();
-        let owner = format!("the agent with pid {} owns it", std::process::id());
+        let owner = format!("owned by the agent with pid {};", std::process::id());
         assert!(error.to_string().contains(&owner), "{error}");
         guest.remove_all().await.unwrap();
         guest.close().await;
 
-        // With names and a subnet of its own: beside it.
+        // A second agent with its own bridge and subnet runs alongside the first.
         let mut config = world.config();
         config.bridge = "stead1".to_owned();
         config.settings.subnet_v4 = "10.99.0.0/24".parse().unwrap();
@@ -130,10 +130,11 @@ fn a_second_agent_neither_touches_nor_uses_the_bridge_of_the_first() {
 #[test]
 fn who_knew_an_addresses_earlier_owner_reaches_the_next_one() {
     let Some(world) = World::new() else { return };
-    // Each agent begins anew with the first address.
+    // Each agent starts leasing at the first address.
     for ids in [["one", "two"], ["three", "four"]] {
         world.with_network(move |world, network| async move {
-            // Who is first is looked at, and makes itself known by that.
+            // The first allocation sends the forwarding probe, which refreshes its ARP entry, so
+            // test the second.
             network.setup(&bridge(ids[0], vec![])).await.unwrap();
             let status = network.setup(&bridge(ids[1], vec![])).await.unwrap();
             let address = status.address.unwrap().to_string();
@@ -143,7 +144,8 @@ fn who_knew_an_addresses_earlier_owner_reaches_the_next_one() {
             blocking(move || host.tcp(&address, 80)).await.unwrap();
             drop(server);
             if ids[0] == "one" {
-                // A bridge forgets its neighbours when it loses its last port.
+                // Keep a port on the bridge, which flushes its neighbour table when it loses the
+                // last one.
                 world.host.sh("ip link add other up type veth peer name end");
                 world.host.sh("ip link set end up master stead0");
             }

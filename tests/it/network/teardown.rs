@@ -1,4 +1,4 @@
-//! What was made is removed, and how long both take.
+//! Teardown removes everything that setup created. Also prints the time that each takes.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use stead_sys::clock;
 
 use super::harness::{World, blocking, bridge, elapsed_ms, inside, port, within};
 
-/// Everything of the host that a setup could change.
+/// Returns a snapshot of all host state that a setup can change.
 fn traces(world: &World) -> String {
     let sysctls = "for k in ip_forward conf/all/route_localnet; do cat /proc/sys/net/ipv4/$k; done
         for k in all/forwarding uplink/accept_ra default/accept_ra; do cat /proc/sys/net/ipv6/conf/$k; done";
@@ -32,7 +32,7 @@ fn nothing_is_left_and_settings_are_as_before() {
         assert!(during.contains("stead0") && during.contains("18080"), "{during}");
         network.teardown("gone").await.unwrap();
         assert!(!status.netns.unwrap().exists());
-        // Idempotent, and safe for what never was.
+        // Teardown is idempotent and accepts unknown allocations.
         network.teardown("gone").await.unwrap();
         network.teardown("never-was").await.unwrap();
         network.teardown("../../etc/passwd").await.unwrap();
@@ -50,14 +50,14 @@ fn nothing_is_left_and_settings_are_as_before() {
 fn a_failed_setup_leaves_nothing() {
     let Some(world) = World::new() else { return };
     world.with_network(|world, network| async move {
-        // A link of the name that will be needed, and not a port of the bridge: it cannot be replaced by accident.
+        // A link that has the bridge's name but is not a bridge must not be replaced.
         let host = world.host.clone();
         blocking(move || host.sh("ip link add stead0 type veth peer name other")).await;
         let asked = bridge("undone", vec![port("http", "0.0.0.0", 18080, 80)]);
         let error = network.setup(&asked).await.unwrap_err();
         assert_eq!(
             error.to_string(),
-            "link `stead0` is not a bridge; set another `bridge_network_name`"
+            "link `stead0` is not a bridge; hint: set a different `bridge_network_name`"
         );
         drop(std::net::TcpListener::bind("0.0.0.0:18080").unwrap());
         assert!(!world.runtime_dir().join("netns/undone").exists());
@@ -77,7 +77,8 @@ fn a_subnet_of_somebody_else_is_refused_by_name() {
         let error = network.setup(&bridge("overlap", vec![])).await.unwrap_err();
         assert_eq!(
             error.to_string(),
-            "subnet 172.26.64.0/20: link `uplink` has 172.26.70.1 in it; set another `bridge_network_subnet`"
+            "subnet 172.26.64.0/20 overlaps address 172.26.70.1 on link `uplink`; hint: set a \
+             different `bridge_network_subnet`"
         );
     });
 }
@@ -123,7 +124,7 @@ fn fifty_setups_and_teardowns_are_fast_and_leave_nothing() {
         .await;
         let host = world.host.clone();
         let table = blocking(move || host.sh("nft list table inet stead")).await;
-        // What is left leads the tasks' questions about names to a resolver.
+        // Only the elements that redirect task DNS remain.
         let left = |what: &str| table.matches(what).count();
         assert_eq!(left("elements = {"), left("elements = { 172.26.64.1 . 53 :"), "{table}");
     });

@@ -1,4 +1,4 @@
-//! Three servers.
+//! Tests of a three-server cluster.
 
 use stead_raft::{MemberChange, ProposeError, Role};
 
@@ -11,7 +11,7 @@ struct Three {
 }
 
 impl Three {
-    /// One server that takes two others in, by one joint change.
+    /// Starts one server, adds two learners and promotes them in one joint change.
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let net = Arc::new(Net::default());
@@ -32,7 +32,7 @@ impl Three {
         Self { dir, net, servers }
     }
 
-    /// The one that leads, as soon as one does.
+    /// Waits for a leader and returns it.
     async fn leader(&self) -> RaftHandle {
         let leads = self.servers.values().map(|server| {
             Box::pin(async move {
@@ -104,7 +104,7 @@ async fn a_leader_that_was_killed_does_not_go_on_in_its_term() {
     drop(old);
     let name = three.kill(id).await;
     three.restart(&name).await;
-    // What it wrote last may be with the others only, and must not share its place with something else.
+    // Only the followers may have its last entries, so their log IDs must not be reused.
     assert!(three.leader().await.stats().term > term);
     three.stop().await;
 }
@@ -131,10 +131,10 @@ async fn a_server_that_was_away_for_long_gets_a_snapshot() {
     let back = three.restart(&name).await;
     reaches(&back, index).await;
     assert_eq!((value(&back, "last"), value(&back, "k63")), (Some(9), Some(59)));
-    assert!(back.stats().snapshot_index > 0, "it came by snapshot");
+    assert!(back.stats().snapshot_index > 0, "the server caught up from a snapshot");
     let own = back.id();
     drop(back);
-    // What it got is on its own disk.
+    // The installed snapshot survives a restart.
     three.kill(own).await;
     let again = three.restart(&name).await;
     assert_eq!(value(&again, "k63"), Some(59));
@@ -151,7 +151,7 @@ async fn without_a_quorum_reads_go_on_and_writes_say_why() {
     }
     let refused = leader.propose(row("k", 2)).await;
     let Err(ProposeError::Unavailable { reason }) = refused else { panic!("{refused:?}") };
-    assert!(reason.starts_with("2 of 3 voting servers must answer"), "{reason}");
+    assert!(reason.starts_with("2 of 3 voting servers must be reachable"), "{reason}");
     assert_eq!(value(&leader, "k"), Some(1));
     three.net.cut.lock().unwrap().clear();
     let deadline = stead_sys::clock::monotonic() + LONG;
@@ -160,7 +160,7 @@ async fn without_a_quorum_reads_go_on_and_writes_say_why() {
         if leader.propose(row("k", 3)).await.is_ok() {
             break leader;
         }
-        assert!(stead_sys::clock::monotonic() < deadline, "nobody leads again");
+        assert!(stead_sys::clock::monotonic() < deadline, "no leader was elected after the partition healed");
     };
     assert_eq!(value(&leader, "k"), Some(3));
     three.stop().await;
@@ -195,12 +195,12 @@ async fn calls_for_another_server_or_cluster_are_refused() {
         one.handle_rpc(RpcKind::Vote, body.as_bytes()).await.map(drop).map_err(|e| e.to_string())
     };
     let moved = ask(call(7, "ours", 1)).await.unwrap_err();
-    assert_eq!(moved, format!("raft call: meant for server 7, this is {}", one.id()));
+    assert_eq!(moved, format!("raft rpc: addressed to server 7, but this is server {}", one.id()));
     let foreign = ask(call(one.id(), "theirs", 1)).await.unwrap_err();
-    assert_eq!(foreign, "raft call: from cluster `theirs`, this is `ours`");
+    assert_eq!(foreign, "raft rpc: sent from cluster `theirs`, but this is cluster `ours`");
     let newer = ask(call(one.id(), "ours", 2)).await.unwrap_err();
-    assert_eq!(newer, "raft call: format 2, this server speaks 1");
-    assert_eq!(ask("{}".into()).await.unwrap_err(), "raft call: not understood");
+    assert_eq!(newer, "raft rpc: unsupported format 2: expected 1");
+    assert_eq!(ask("{}".into()).await.unwrap_err(), "raft rpc: malformed message");
     ask(call(one.id(), "ours", 1)).await.unwrap();
     one.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! A server whose process is killed while it writes.
+//! Tests of a server that is killed while it writes.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -6,12 +6,12 @@ use std::process::Stdio;
 use super::*;
 
 pub(super) const DIRECTORY: &str = "STEAD_TEST_KILLED_DIRECTORY";
-/// After how many rounds it ends by itself.
+/// Environment variable with the number of rounds after which the writer exits.
 pub(super) const ROUNDS: &str = "STEAD_TEST_KILLED_ROUNDS";
 
-/// Not a test of its own: the process that [`what_was_acknowledged_survives_a_kill`] starts and kills.
+/// Not a test: the child process that [`acknowledged_writes_survive_a_kill`] starts and kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "another test runs it in a process of its own"]
+#[ignore = "run as a child process by other tests"]
 async fn writes_until_it_is_killed() {
     let Ok(dir) = std::env::var(DIRECTORY) else { return };
     let net = Arc::new(Net::default());
@@ -29,18 +29,19 @@ async fn writes_until_it_is_killed() {
     }
 }
 
-/// A child that is killed when it is dropped.
+/// A child process that is killed on drop.
 struct Child(std::process::Child);
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // Already gone is as good.
+        // It may have exited already.
         let _gone = self.0.kill().is_err();
         drop(self.0.wait());
     }
 }
 
-/// Lets a server write until it has acknowledged `rounds` more, and kills it. Gives the last round and index.
+/// Kills a writing server after it has acknowledged `rounds` rounds. Returns the last round and
+/// index.
 fn write_and_kill(dir: &Path, rounds: usize) -> (u64, u64) {
     let this = std::env::current_exe().unwrap();
     let child = stead_sys::command::command(this)
@@ -57,7 +58,7 @@ fn write_and_kill(dir: &Path, rounds: usize) -> (u64, u64) {
         let (round, index) = rest.split_once(' ')?;
         Some((round.parse().ok()?, index.parse().ok()?))
     });
-    acknowledged.nth(rounds).expect("it writes")
+    acknowledged.nth(rounds).expect("the child acknowledges writes")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

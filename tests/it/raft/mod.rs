@@ -1,4 +1,4 @@
-//! Servers of a cluster in one process, over a network that can be cut.
+//! Raft tests with several servers in one process, on a network that can be partitioned.
 
 mod cluster;
 mod killed;
@@ -20,17 +20,17 @@ use stead_raft::{
 };
 use stead_state::{Intent, Reply, RowTable};
 
-/// How long a test waits for anything.
+/// Timeout of every wait.
 const LONG: Duration = Duration::from_secs(20);
 
-/// Servers by their identity. What is cut off is reached by nobody and reaches nobody.
+/// Servers by ID. Servers in `cut` can neither send nor receive.
 #[derive(Debug, Default)]
 struct Net {
     servers: Mutex<BTreeMap<u64, RaftHandle>>,
     cut: Mutex<BTreeSet<u64>>,
 }
 
-/// One server's way into the net.
+/// One server's transport.
 #[derive(Debug)]
 struct Link {
     net: Weak<Net>,
@@ -59,9 +59,9 @@ impl Transport for Link {
                 address: address.clone(),
                 reason: reason.to_owned(),
             };
-            let Some(server) = server else { return Err(unreachable("cut off")) };
+            let Some(server) = server else { return Err(unreachable("partitioned")) };
             let answer = tokio::time::timeout(timeout, server.handle_rpc(kind, &body)).await;
-            answer.map_err(|_| unreachable("too late"))?.map_err(|error| TransportError::Refused {
+            answer.map_err(|_| unreachable("timed out"))?.map_err(|error| TransportError::Refused {
                 target,
                 address: address.clone(),
                 reason: error.to_string(),
@@ -95,7 +95,7 @@ impl Net {
         server
     }
 
-    /// As if its power was cut, but for what the operating system still writes: no goodbye to others.
+    /// Stops a server without notifying its peers. Pending writes still reach the disk.
     async fn kill(&self, server: RaftHandle) {
         self.servers.lock().unwrap().remove(&server.id());
         server.shutdown().await;
@@ -105,7 +105,7 @@ impl Net {
 async fn lead(server: &RaftHandle) {
     let mut leadership = server.leadership();
     let leads = leadership.wait_for(Leadership::is_leader);
-    drop(tokio::time::timeout(LONG, leads).await.expect("it leads in time").unwrap());
+    drop(tokio::time::timeout(LONG, leads).await.expect("the server becomes leader").unwrap());
 }
 
 async fn put(server: &RaftHandle, key: &str, value: u64) -> Index {
@@ -131,5 +131,5 @@ fn value(server: &RaftHandle, key: &str) -> Option<u64> {
 async fn reaches(server: &RaftHandle, index: Index) {
     let mut states = server.watch().follow();
     let reached = states.wait_for(|state| state.index() >= index);
-    drop(tokio::time::timeout(LONG, reached).await.expect("it catches up in time").unwrap());
+    drop(tokio::time::timeout(LONG, reached).await.expect("the server catches up").unwrap());
 }

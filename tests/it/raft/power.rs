@@ -1,7 +1,9 @@
-//! A server whose power fails: of what was written and not yet synced, the disk has some sectors and lacks others.
+//! Simulated power failures, after which the disk has only some of the sectors that were written
+//! but not synced.
 //!
-//! `strace` records what a real server writes and syncs. From any moment of that follows what a disk may hold that lost its
-//! power then; a server that starts with it must know all that was acknowledged by that moment.
+//! `strace` records the writes and syncs of a real server. The test rebuilds a possible disk state
+//! for random points of that trace. A server started on it must have every write acknowledged up to
+//! that point.
 
 use std::path::PathBuf;
 
@@ -10,10 +12,10 @@ use stead_scheduler::rng::Sequence;
 use super::killed::{DIRECTORY, ROUNDS};
 use super::*;
 
-/// What a disk writes whole or not at all.
+/// Unit of atomic disk writes.
 const SECTOR: usize = 512;
 
-/// What the server did, in order.
+/// A traced action of the server.
 #[derive(Debug)]
 enum Event {
     Write { file: PathBuf, at: Option<usize>, bytes: Vec<u8> },
@@ -23,7 +25,7 @@ enum Event {
     Acknowledged { round: u64, index: Index },
 }
 
-/// Runs a server that writes, and gives what it did.
+/// Runs a writing server under `strace` and returns its events.
 fn record(dir: &Path) -> Vec<Event> {
     let (trace, files) = (dir.join("trace"), dir.join("recorded"));
     let ran = stead_sys::command::command("strace")
@@ -42,10 +44,10 @@ fn record(dir: &Path) -> Vec<Event> {
     text.lines().flat_map(|line| parser.line(line)).collect()
 }
 
-/// Reads the lines of `strace -f -y -xx`.
+/// Parses the output of `strace -f -y -xx`.
 struct Parser {
     files: PathBuf,
-    /// Calls that go on, by thread.
+    /// Unfinished system calls, by thread.
     unfinished: BTreeMap<u32, String>,
 }
 
@@ -65,12 +67,13 @@ impl Parser {
         self.sync_begins(thread, call).into_iter().chain(self.ended(thread, call)).collect()
     }
 
-    /// The file that a call is about, if it is one of the server's, and the rest of what it was given.
+    /// Returns the call's file, if it is one of the server's databases, and the remaining
+    /// arguments.
     fn file<'c>(&self, call: &'c str) -> Option<(PathBuf, &'c str)> {
         let (_, rest) = call.split_once('<')?;
         let (name, rest) = rest.split_once('>')?;
         let path = PathBuf::from(String::from_utf8(bytes(name)).ok()?);
-        // Neither directories nor what SQLite makes anew at each start.
+        // Skip directories and the files that SQLite recreates at startup.
         let ending = path.extension().unwrap_or_default().to_string_lossy();
         let is_kept = path.starts_with(&self.files) && matches!(&*ending, "db" | "db-wal");
         is_kept.then(|| (path.strip_prefix(&self.files).unwrap().to_owned(), rest))
@@ -107,18 +110,18 @@ fn acknowledged(call: &str) -> Option<Event> {
     Some(Event::Acknowledged { round: round.parse().ok()?, index: index.parse().ok()? })
 }
 
-/// The quoted argument of a call.
+/// Returns the quoted argument of a call.
 fn text(given: &str) -> Option<Vec<u8>> {
     let (_, quoted) = given.split_once('"')?;
     Some(bytes(quoted.split_once('"')?.0))
 }
 
-/// `\x0a\x62…` as bytes.
+/// Decodes `\x0a\x62…`.
 fn bytes(hex: &str) -> Vec<u8> {
     hex.split("\\x").skip(1).map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect()
 }
 
-/// A file: what is safe, and what was written since.
+/// A file's synced content and the changes since.
 #[derive(Debug, Default)]
 struct OnDisk {
     safe: Vec<u8>,
@@ -159,7 +162,7 @@ impl Change {
 #[derive(Debug, Default)]
 struct Machine {
     files: BTreeMap<PathBuf, OnDisk>,
-    /// By thread: which file it syncs, and how many changes that covers.
+    /// By thread: the file being synced and the number of changes that the sync covers.
     syncs: BTreeMap<u32, (PathBuf, usize)>,
     acknowledged: Option<(u64, Index)>,
 }
@@ -185,7 +188,7 @@ impl Machine {
             Event::Synced { thread } => {
                 let (name, covered) = self.syncs.remove(&thread).unwrap();
                 let file = self.files.get_mut(&name).unwrap();
-                // Another thread may have synced some of it meanwhile.
+                // Concurrent syncs by other threads cover some of the same changes.
                 for (_, (other, count)) in self.syncs.iter_mut().filter(|(_, sync)| sync.0 == name)
                 {
                     assert_eq!(*other, name);
@@ -200,9 +203,9 @@ impl Machine {
         }
     }
 
-    /// Writes what the disk may have after a power failure.
+    /// Writes a possible disk state after a power failure.
     fn fail(&self, dir: &Path, random: &mut Sequence) {
-        // All, nothing or anything between of what was under way.
+        // Keep all, none or a random part of the unsynced sectors.
         let share = [0, 30, 70, 100][random.below(4) as usize];
         for (name, file) in &self.files {
             let mut found = file.safe.clone();
@@ -221,14 +224,14 @@ async fn what_was_acknowledged_survives_a_power_failure_at_any_moment() {
     const FAILURES: usize = 60;
     let found = std::process::Command::new("strace").arg("-V").output();
     if found.is_err() {
-        println!("skipped: a power failure needs strace");
+        println!("skipped: the power failure test needs strace");
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_owned();
     let events = tokio::task::spawn_blocking(move || record(&path)).await.unwrap();
     let is_first = |event: &Event| matches!(event, Event::Acknowledged { .. });
-    let first = events.iter().position(is_first).expect("something was acknowledged");
+    let first = events.iter().position(is_first).expect("a write was acknowledged");
     let mut random = Sequence::new(1);
     let after = u32::try_from(events.len() - first).unwrap();
     let moments: BTreeSet<usize> =
@@ -245,13 +248,13 @@ async fn what_was_acknowledged_survives_a_power_failure_at_any_moment() {
         let server = Arc::new(Net::default()).start("a", after.path(), Bootstrap::Alone).await;
         lead(&server).await;
         let known = server.state().index();
-        assert!(known >= index, "moment {moment}: {known} of {index} entries are there");
+        assert!(known >= index, "moment {moment}: only {known} of {index} entries survived");
         for n in 0..8 {
             let kept = value(&server, &format!("k{n}"));
             assert!(kept >= Some(round), "moment {moment}: k{n} is {kept:?}, not {round}");
         }
-        // It voted for itself in the first term: never again in that one.
-        assert!(server.stats().term > 1, "moment {moment}: its vote is forgotten");
+        // The server voted for itself in term 1, and must never vote in that term again.
+        assert!(server.stats().term > 1, "moment {moment}: the vote was lost");
         server.shutdown().await;
     }
 }

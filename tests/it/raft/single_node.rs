@@ -1,4 +1,4 @@
-//! A server that is a cluster of its own.
+//! Tests of a single-server cluster.
 
 use stead_model::Evaluation;
 use stead_raft::{ProposeError, Role};
@@ -53,7 +53,7 @@ async fn many_writers_share_a_sync_and_each_has_its_own_index() {
     });
     let mut indexes: Vec<Index> = futures::future::join_all(writers).await.concat();
     indexes.sort_unstable();
-    assert!(indexes.into_iter().eq(1..=1280), "an index was given twice or never");
+    assert!(indexes.into_iter().eq(1..=1280), "an index was duplicated or skipped");
     assert!((0..64).all(|writer| value(&server, &format!("w{writer}")) == Some(19)));
     let synced = server.stats().transactions - before;
     assert!(synced < 640, "1280 writes took {synced} syncs");
@@ -110,7 +110,7 @@ async fn a_full_disk_is_waited_out() {
     let server = net.start("a", dir.path(), Bootstrap::Alone).await;
     lead(&server).await;
     put(&server, "before", 1).await;
-    // Nothing new, of which some room is left for.
+    // Large writes fill the disk.
     let long = |n: u64| {
         let status_description = "x".repeat(512 * 1024);
         let id = format!("long{n}").into();
@@ -122,10 +122,10 @@ async fn a_full_disk_is_waited_out() {
             Ok(_) => written += 1,
             Err(error) => break error,
         }
-        assert!(written < 100, "the disk never was full");
+        assert!(written < 100, "the disk never filled up");
     };
     assert_eq!(error, ProposeError::NoSpace);
-    // Who comes later is told at once, and what is known can be read.
+    // Later writes fail immediately, and reads still work.
     let asked = tokio::time::timeout(Duration::from_millis(500), server.propose(row("late", 1)));
     assert_eq!(asked.await.unwrap(), Err(ProposeError::NoSpace));
     assert_eq!(value(&server, "before"), Some(1));
@@ -136,10 +136,10 @@ async fn a_full_disk_is_waited_out() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(LONG, again).await.expect("it is written again");
+    tokio::time::timeout(LONG, again).await.expect("writes succeed again");
     let waited = format!("long{written}").into();
-    assert!(server.state().eval(&waited).is_some(), "also what waited");
+    assert!(server.state().eval(&waited).is_some(), "the blocked write is applied too");
     server.shutdown().await;
-    // A clone of the server may hold its files for a moment yet.
+    // A clone of the handle may keep the files open briefly.
     nix::mount::umount2(dir.path(), nix::mount::MntFlags::MNT_DETACH).unwrap();
 }

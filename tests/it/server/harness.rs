@@ -1,4 +1,4 @@
-//! A server and nodes that do what they are told, in one process and without any container.
+//! Test harness: an in-process server with fake nodes that run no containers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -13,10 +13,10 @@ use stead_server::{JobChanged, RegisterJob, SeenAllocs, Server, ServerConfig};
 use stead_state::State;
 use stead_sys::tasks::{Stop, Tasks};
 
-/// How long a test waits for anything.
+/// Timeout of every wait.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
 
-/// A server and its nodes. Nodes obey in the background until it is dropped.
+/// A server and its fake nodes, which run in the background until the harness is dropped.
 pub(crate) struct Crowd {
     pub(crate) server: Server,
     raft: RaftHandle,
@@ -25,12 +25,12 @@ pub(crate) struct Crowd {
     temper: Arc<Mutex<Temper>>,
 }
 
-/// How nodes treat their allocations.
+/// Behaviour of the fake nodes.
 #[derive(Debug, Default, Clone)]
 struct Temper {
-    /// Client statuses by job id; others run and are healthy.
+    /// Client status to report, by job ID. Other jobs are running and healthy.
     by_job: HashMap<String, ClientStatus>,
-    /// Nodes that say nothing.
+    /// Nodes that send no updates.
     silent: Vec<NodeId>,
 }
 
@@ -99,24 +99,24 @@ pub(crate) fn changed(mut job: Job, value: &str) -> Job {
 
 impl Crowd {
     pub(crate) async fn new() -> Self {
-        // Whoever asks it needs no token.
+        // Disable ACLs, so that callers need no token.
         let config = ServerConfig { has_acl: false, ..ServerConfig::default() };
         Self::with(config, RaftConfig::in_memory()).await
     }
 
     pub(crate) async fn with(config: ServerConfig, log: RaftConfig) -> Self {
         let stop = Stop::new();
-        let raft = open(log).await.expect("made by the test");
+        let raft = open(log).await.expect("the log opens");
         let server = Server::start(raft.clone(), config, &stop);
-        assert!(server.wait_until_leading(LONG).await, "nobody leads");
+        assert!(server.wait_until_leading(LONG).await, "the server did not become leader");
         let tasks = Tasks::new("crowd", &stop);
         Self { server, raft, stop, tasks, temper: Arc::default() }
     }
 
-    /// A node joins, and obeys from now on.
+    /// Registers a fake node, which then reports on its allocations.
     pub(crate) async fn join(&self, node: Node) {
         let id = node.id.clone();
-        self.server.register_node(node).await.expect("made by the test");
+        self.server.register_node(node).await.expect("the node registers");
         let (server, temper) = (self.server.clone(), Arc::clone(&self.temper));
         let stop = self.tasks.stop_token();
         self.tasks.spawn("node", async move {
@@ -128,7 +128,7 @@ impl Crowd {
                     answer = server.node_allocs(&id, index, seen) => answer,
                 };
                 (index, seen) = (desired.index, desired.seen);
-                let temper = temper.lock().expect("made by the test").clone();
+                let temper = temper.lock().expect("the lock is not poisoned").clone();
                 if temper.silent.contains(&id) {
                     continue;
                 }
@@ -142,31 +142,31 @@ impl Crowd {
     }
 
     pub(crate) fn ending(&self, job: &str, status: ClientStatus) {
-        self.temper.lock().expect("made by the test").by_job.insert(job.into(), status);
+        self.temper.lock().expect("the lock is not poisoned").by_job.insert(job.into(), status);
     }
 
     pub(crate) fn silence(&self, node: &str) {
-        self.temper.lock().expect("made by the test").silent.push(NodeId::from(node));
+        self.temper.lock().expect("the lock is not poisoned").silent.push(NodeId::from(node));
     }
 
     pub(crate) async fn register(&self, job: Job) -> JobChanged {
         let wanted = RegisterJob { job, ..RegisterJob::default() };
-        self.server.register_job(wanted).await.expect("made by the test")
+        self.server.register_job(wanted).await.expect("the job registers")
     }
 
-    /// Waits until the state is so; panics with what it is otherwise.
+    /// Waits until the state satisfies a condition. On timeout, panics with a dump of the state.
     pub(crate) async fn until(&self, what: &str, is_so: impl Fn(&State) -> bool) -> Arc<State> {
         let mut follow = self.server.watch().follow();
         let found = follow.wait_for(|state| is_so(state));
         match tokio::time::timeout(LONG, found).await.ok() {
-            Some(state) => Arc::clone(&state.expect("made by the test")),
-            None => panic!("not in time: {what}\n{}", describe(&self.server.state())),
+            Some(state) => Arc::clone(&state.expect("the server is running")),
+            None => panic!("timed out waiting until: {what}\n{}", describe(&self.server.state())),
         }
     }
 
     pub(crate) async fn shutdown(self) {
         self.stop.cancel();
-        assert!(self.server.shutdown(LONG).await, "the loops did not end");
+        assert!(self.server.shutdown(LONG).await, "the loops did not stop");
         self.raft.shutdown().await;
     }
 }
@@ -182,7 +182,7 @@ fn obey(alloc: &Allocation, temper: &Temper) -> Option<Allocation> {
     }
     let wanted = temper.by_job.get(&alloc.job_id).copied().unwrap_or(ClientStatus::Running);
     let healthy = wanted == ClientStatus::Running;
-    // As real clients do: also for a drain that may come.
+    // Like real clients, also report health for groups that a drain could migrate.
     let is_service = alloc.job.as_ref().is_some_and(|job| job.kind == JobType::Service);
     let migrates = is_service && alloc.group().is_some_and(|group| group.migrate.is_some());
     let watched = !alloc.deployment_id.is_empty() || migrates;
@@ -232,7 +232,7 @@ pub(crate) fn describe(state: &State) -> String {
             alloc.deployment_status,
             alloc.next_allocation.short(),
         )
-        .expect("made by the test");
+        .expect("writing to a String cannot fail");
     }
     for eval in state.evals() {
         writeln!(
@@ -244,7 +244,7 @@ pub(crate) fn describe(state: &State) -> String {
             eval.status,
             eval.status_description
         )
-        .expect("made by the test");
+        .expect("writing to a String cannot fail");
     }
     for deployment in state.deployments() {
         writeln!(
@@ -254,7 +254,7 @@ pub(crate) fn describe(state: &State) -> String {
             deployment.status,
             deployment.task_groups
         )
-        .expect("made by the test");
+        .expect("writing to a String cannot fail");
     }
     text
 }

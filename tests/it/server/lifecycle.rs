@@ -1,4 +1,4 @@
-//! From registering a job to its end.
+//! The lifecycle of jobs, from registration to garbage collection.
 
 use futures::FutureExt as _;
 use stead_model::policy::{ParameterizedJobConfig, PeriodicConfig, ReschedulePolicy};
@@ -28,7 +28,7 @@ async fn what_was_asked_for_happens_although_nobody_waits_for_it() {
     let names: Vec<String> = (0..10).map(|n| format!("left-{n}")).collect();
     for name in &names {
         let registered = crowd.register(job(name, JobType::Service, 1, 10));
-        // Whoever asked goes away at once; now and then the answer was quicker.
+        // Cancel the request immediately. Occasionally it completes first.
         drop(registered.now_or_never());
     }
     crowd.until("all run", |state| names.iter().all(|name| running(state, name) == 1)).await;
@@ -245,7 +245,7 @@ async fn the_clock_launches_a_periodic_job() {
     let eval = state.evals_by_job(&launch.key()).next().unwrap();
     assert_eq!(eval.triggered_by, EvalTrigger::PeriodicJob);
     assert!(!state.last_launch(&key("tick")).is_never());
-    // Asked for by somebody, it is launched although another runs.
+    // A forced launch ignores `prohibit_overlap`.
     let forced = crowd.server.force_periodic_job(&key("tick")).await.unwrap();
     assert!(!forced.eval_id.is_empty());
     crowd.shutdown().await;

@@ -1,4 +1,5 @@
-//! A server over a log in memory, with nodes that obey: what happens from registering a job to its allocations.
+//! Tests of a server with an in-memory log and fake nodes, from job registration to running
+//! allocations.
 
 pub(crate) mod harness;
 

@@ -1,4 +1,4 @@
-//! Nodes that come, go, drain and fall silent.
+//! Node registration, missed heartbeats, drains and eligibility.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ async fn a_silent_node_is_down_and_its_allocations_run_elsewhere() {
     let state = tokio::select! { state = moved => state, () = beats => unreachable!() };
     let lost = state.allocs_by_node(&"a".into()).all(|a| a.client_status == ClientStatus::Lost);
     assert!(lost, "{}", super::harness::describe(&state));
-    // It is heard of again: ready, with nothing to run.
+    // After a new heartbeat the node is ready, with no allocations.
     crowd.server.heartbeat(&"a".into()).await.unwrap();
     crowd.until("it is ready", |s| s.node(&"a".into()).unwrap().status == NodeStatus::Ready).await;
     crowd.shutdown().await;
@@ -57,7 +57,7 @@ async fn a_cluster_takes_so_many_nodes_and_no_more() {
         crowd.server.register_node(node(name, 1000, 1000)).await.unwrap();
     }
     let error = crowd.server.register_node(node("c", 1000, 1000)).await.unwrap_err();
-    assert!(error.to_string().contains("2 nodes and takes no more"), "{error}");
+    assert!(error.to_string().contains("limit of 2 nodes"), "{error}");
     crowd.server.purge_node(&"a".into()).await.unwrap();
     crowd.server.register_node(node("c", 1000, 1000)).await.unwrap();
     crowd.shutdown().await;

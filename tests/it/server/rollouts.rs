@@ -1,4 +1,4 @@
-//! Deployments from end to end.
+//! End-to-end tests of deployments.
 
 use stead_model::*;
 use stead_server::RegisterJob;
@@ -72,7 +72,7 @@ async fn canaries_wait_for_their_promotion() {
     let id = state.latest_deployment(&key("web")).unwrap().id.clone();
     let promoted = crowd.server.promote_deployment(&id, None).await.unwrap();
     let eval = crowd.server.state().eval(&promoted.eval_id).cloned().unwrap();
-    assert_eq!(eval.priority, 80, "as urgent as what began it");
+    assert_eq!(eval.priority, 80, "inherits the priority of the initial evaluation");
     let state = crowd
         .until("all are new", |s| {
             of_version(s, "web", 1) == 3 && latest(s, "web") == Some(DeploymentStatus::Successful)

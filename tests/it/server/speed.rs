@@ -1,4 +1,5 @@
-//! Not a benchmark: that nothing waits for a timer, and that many jobs do not stand in each other's way.
+//! Checks that scheduling never waits for a timer and that concurrent jobs do not block each other.
+//! Not a benchmark.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ async fn many_jobs_are_registered_and_evaluated_soon() {
     const JOBS: usize = 300;
     let crowd = Crowd::new().await;
     crowd.server.register_node(node("a", 1_000_000, 1_000_000)).await.unwrap();
-    #[expect(clippy::disallowed_methods, reason = "a test that measures")]
+    #[expect(clippy::disallowed_methods, reason = "the test measures elapsed time")]
     let start = Instant::now();
     let all = (0..JOBS).map(|i| crowd.register(job(&format!("job-{i}"), JobType::Service, 1, 1)));
     futures::future::join_all(all).await;

@@ -1,4 +1,4 @@
-//! Variables and root keys on a server: sealed, opened, sealed again, also across a stop in the middle.
+//! Variables and root keys: encryption, rotation, and re-encryption across a restart.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ async fn what_is_sealed_again_goes_on_where_a_stopped_server_left_it() {
     };
     let before = indexes(&crowd.server.state());
     crowd.server.rotate_root_key(Rotation::Full).await.unwrap();
-    crowd.until("some are sealed again", |state| with(state, &first) < 40).await;
+    crowd.until("some variables are re-encrypted", |state| with(state, &first) < 40).await;
     let left = with(&crowd.server.state(), &first);
     crowd.shutdown().await;
     println!("{left} of 40 were left when the server stopped");
@@ -86,9 +86,9 @@ async fn what_is_sealed_again_goes_on_where_a_stopped_server_left_it() {
     let is_done = |state: &State| {
         state.root_key(&first).is_some_and(|key| key.state == RootKeyState::Inactive)
     };
-    let state = crowd.until("all are sealed again", is_done).await;
+    let state = crowd.until("all variables are re-encrypted", is_done).await;
     assert_eq!(with(&state, &active(&state)), 40);
-    assert_eq!(indexes(&state), before, "nothing has changed for those who read them");
+    assert_eq!(indexes(&state), before, "re-encryption does not change modify indexes");
     for n in 0..40 {
         assert!(value(&crowd.server, &path(n)).unwrap().starts_with(&format!("{n}:x")));
     }
@@ -117,8 +117,8 @@ async fn root_keys_follow_one_another_by_themselves() {
     let crowd = Crowd::with(config, RaftConfig::in_memory()).await;
     crowd.until("there is a first key", |state| state.active_root_key().is_some()).await;
     let first = active(&crowd.server.state());
-    crowd.until("its successor is known before", |state| state.root_keys().count() == 2).await;
-    crowd.until("another took over", |state| active(state) != first).await;
+    crowd.until("the successor is prepublished", |state| state.root_keys().count() == 2).await;
+    crowd.until("the successor is active", |state| active(state) != first).await;
     let state = crowd.server.state();
     assert_eq!(state.root_key(&first).unwrap().state, RootKeyState::Inactive);
     crowd.shutdown().await;

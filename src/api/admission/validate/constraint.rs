@@ -1,4 +1,4 @@
-//! ◆ Rules of constraints, affinities and spreads.
+//! Validation of constraints, affinities and spreads. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -9,14 +9,13 @@ use stead_model::{Affinity, Constraint, Spread};
 use crate::admission::Errors;
 use crate::{number, regexp};
 
-/// Of a list of constraints.
 pub(super) fn constraints(list: &[Constraint], errors: &mut Errors) {
     for (at, constraint) in list.iter().enumerate() {
         errors.nest(&format!("Constraint {} validation failed", at + 1), &one(constraint));
     }
 }
 
-/// Of a list of affinities; system jobs have none.
+/// Validates affinities. System jobs must not have any.
 pub(super) fn affinities(list: &[Affinity], system: bool, errors: &mut Errors) {
     if system && !list.is_empty() {
         errors.push("System jobs may not have an affinity block");
@@ -27,7 +26,7 @@ pub(super) fn affinities(list: &[Affinity], system: bool, errors: &mut Errors) {
     }
 }
 
-/// Of a list of spreads; system jobs have none.
+/// Validates spreads. System jobs must not have any.
 pub(super) fn spreads(list: &[Spread], system: bool, errors: &mut Errors) {
     if system && !list.is_empty() {
         errors.push("System jobs may not have a spread block");
@@ -38,7 +37,6 @@ pub(super) fn spreads(list: &[Spread], system: bool, errors: &mut Errors) {
     }
 }
 
-/// Of a constraint.
 pub(super) fn one(constraint: &Constraint) -> Errors {
     let mut errors = Errors::default();
     let (operator, right) = (constraint.operator.as_str(), constraint.right.as_str());
@@ -68,7 +66,7 @@ pub(super) fn one(constraint: &Constraint) -> Errors {
     errors
 }
 
-/// Operators whose right side has a form of its own, and what is no operator.
+/// Validates operators whose right operand has its own syntax, and rejects unknown operators.
 fn pattern(operator: &str, right: &str, noun: &str, errors: &mut Errors) {
     match operator {
         "set_contains" | "set_contains_all" | "set_contains_any" => {
@@ -110,7 +108,7 @@ fn allowed_count(right: &str, errors: &mut Errors) {
     }
 }
 
-/// What an attribute may name: a literal, or one of the node's or a device's.
+/// Validates a left operand: a literal, or a node or device attribute.
 fn attribute(left: &str, errors: &mut Errors) {
     const NODE: [&str; 5] = [
         "${node.unique.id}",
@@ -132,17 +130,17 @@ fn attribute(left: &str, errors: &mut Errors) {
     }
 }
 
-/// The shape of one part of a version constraint, as Go's library reads it.
+/// Pattern of the version in a constraint, as accepted by `go-version`.
 const NUMBER: &str = r"v?[0-9]+(\.[0-9]+)*(-[0-9]+[0-9A-Za-z~-]*(\.[0-9A-Za-z~-]+)*|-?[A-Za-z~-]+[0-9A-Za-z~-]*(\.[0-9A-Za-z~-]+)*)?(\+[0-9A-Za-z~-]+(\.[0-9A-Za-z~-]+)*)?";
 
 static VERSION: LazyLock<Regex> = LazyLock::new(|| version_pattern("=|!=|>|<|>=|<=|~>|"));
 static SEMVER: LazyLock<Regex> = LazyLock::new(|| version_pattern("=|!=|>|<|>=|<=|"));
 
 fn version_pattern(operators: &str) -> Regex {
-    Regex::new(&format!(r"^\s*({operators})\s*{NUMBER}\s*$")).expect("the pattern is a constant")
+    Regex::new(&format!(r"^\s*({operators})\s*{NUMBER}\s*$")).expect("constant pattern is valid")
 }
 
-/// The first part that is no version constraint.
+/// Returns the first comma-separated part that is not a valid version constraint.
 fn bad_version<'a>(right: &'a str, pattern: &Regex) -> Option<&'a str> {
     right.split(',').find(|part| !pattern.is_match(part))
 }

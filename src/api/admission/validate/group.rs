@@ -1,4 +1,4 @@
-//! ◆ Rules of a task group.
+//! Validation of task groups. Pure: no I/O, clock or randomness.
 
 use std::collections::HashMap;
 
@@ -8,7 +8,6 @@ use stead_model::{Job, JobType, TaskGroup};
 use super::{constraint, network, policy, service, task, volume};
 use crate::admission::Errors;
 
-/// All that is wrong with a group.
 pub(super) fn group(job: &Job, group: &TaskGroup) -> Errors {
     let mut errors = Errors::default();
     if group.name.is_empty() {
@@ -59,7 +58,7 @@ fn run_duration(job: &Job, group: &TaskGroup, errors: &mut Errors) {
     errors.check(longest.0 > 0, || "MaxRunDuration must be greater than zero".to_owned());
 }
 
-/// Reschedule, disk, update and migrate.
+/// Validates the `reschedule`, `ephemeral_disk`, `update` and `migrate` blocks.
 fn rollout(job: &Job, group: &TaskGroup, errors: &mut Errors) {
     if let Some(reschedule) = &group.reschedule_policy {
         match job.kind {

@@ -1,4 +1,4 @@
-//! ◆ Rules of identities, Vault and secrets.
+//! Validation of `identity`, `vault` and `secret` blocks. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,12 @@ use stead_model::task::WorkloadIdentity;
 
 use crate::admission::Errors;
 
-/// All that is wrong with a task's identities.
 pub(super) fn identities(task: &Task, errors: &mut Errors) {
     for identity in task.identity.iter().chain(&task.identities) {
         errors.nest(&format!("Identity \"{}\" is invalid", identity.name), &one(identity));
     }
 }
 
-/// All that is wrong with an identity.
 pub(super) fn one(identity: &WorkloadIdentity) -> Errors {
     let mut errors = Errors::default();
     let name = identity.name.as_str();
@@ -47,7 +45,6 @@ pub(super) fn one(identity: &WorkloadIdentity) -> Errors {
     errors
 }
 
-/// All that is wrong with how a task asks for a Vault token.
 pub(super) fn vault(task: &Task, errors: &mut Errors) {
     let Some(vault) = &task.vault else { return };
     let mut found = Errors::default();
@@ -62,7 +59,6 @@ pub(super) fn vault(task: &Task, errors: &mut Errors) {
     errors.nest("Vault validation failed", &found);
 }
 
-/// All that is wrong with a task's secrets.
 pub(super) fn secrets(task: &Task, errors: &mut Errors) {
     let mut seen = BTreeSet::new();
     for secret in &task.secrets {

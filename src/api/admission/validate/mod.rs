@@ -1,6 +1,8 @@
-//! ◆ The rules a job must keep, one file per noun, in Nomad's order and words.
+//! Job validation, one file per block type, in Nomad's order and wording.
 //!
-//! Each function takes a noun with every default filled in and adds to a list what is wrong with it.
+//! Each function takes a value with all defaults applied and collects its errors.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::HashMap;
 
@@ -20,7 +22,8 @@ mod task;
 mod template;
 mod volume;
 
-/// All that is wrong with a job. Its type cannot be wrong here, so one that does not exist comes beside it.
+/// Validates a job. `JobType` cannot represent an invalid type, so the submitted name is passed as
+/// `unknown_type`.
 pub(super) fn job(
     job: &Job,
     unknown_type: Option<&str>,
@@ -83,7 +86,7 @@ fn names(job: &Job, errors: &mut Errors) {
     } else if job.id.contains('\0') {
         errors.push("Job ID contains a null character");
     } else if matches!(job.id.as_str(), "." | "..") {
-        errors.push("Job ID must not be `.` or `..`: no address can name such a job");
+        errors.push("Job ID must not be `.` or `..`: it cannot be used in a URL path");
     }
     if job.name.is_empty() {
         errors.push("Missing job name");
@@ -124,7 +127,7 @@ fn limits(job: &Job, around: &Surroundings, errors: &mut Errors) {
         format!("job priority must be between [1, {}]", around.limits.max_priority)
     });
     let total = job.task_groups.iter().fold(0i64, |sum, group| sum.saturating_add(group.count));
-    // Nomad: 0 is no limit.
+    // As in Nomad, zero means no limit.
     let is_free = around.limits.max_count == 0;
     errors.check(is_free || total <= around.limits.max_count, || {
         format!(
@@ -138,7 +141,7 @@ fn tasks(job: &Job) -> impl Iterator<Item = &Task> {
     job.task_groups.iter().flat_map(|group| &group.tasks)
 }
 
-/// There is neither Vault nor a second Consul here, so what asks for them cannot run.
+/// Rejects jobs that need Vault or a non-default Consul cluster. Neither is supported.
 fn vault_and_consul(job: &Job, errors: &mut Errors) {
     let cluster = |task: &Task| {
         let vault = task.vault.as_ref()?;

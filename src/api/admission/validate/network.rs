@@ -1,4 +1,4 @@
-//! ◆ Rules of networks and ports.
+//! Validation of networks and ports. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,9 @@ use stead_model::{NetworkResource, TaskGroup};
 
 use crate::admission::Errors;
 
-/// The highest port there is.
 const MAX_PORT: i64 = 65_535;
 
-/// All that is wrong with the networks of a group and its tasks.
+/// Validates the networks of a group and its tasks.
 pub(super) fn networks(group: &TaskGroup) -> Errors {
     let mut errors = Errors::default();
     let mut labels: BTreeMap<&str, String> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! ◆ Rules of jobs that are launched by the clock or by dispatch.
+//! Validation of periodic and parameterized jobs. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use stead_model::{Job, JobType};
 
 use crate::admission::Errors;
 
-/// Of both.
+/// Validates the `periodic` and `parameterized` blocks.
 pub(super) fn periodic(job: &Job, errors: &mut Errors) {
     let batch = matches!(job.kind, JobType::Batch | JobType::Sysbatch);
     if let Some(periodic) = job.periodic.as_ref().filter(|periodic| periodic.enabled) {
@@ -45,7 +45,7 @@ fn clock(periodic: &PeriodicConfig) -> Errors {
                 }
             }
         }
-        // Nomad's own tests use it.
+        // Accepted because Nomad's own tests use it.
         "_internal_test" => {}
         other => errors.push(format!("Unknown periodic specification type \"{other}\"")),
     }

@@ -1,4 +1,5 @@
-//! ◆ Rules of the policies of groups.
+//! Validation of `restart`, `reschedule`, `update`, `migrate` and `disconnect` blocks.
+//! Pure: no I/O, clock or randomness.
 
 use stead_model::policy::{
     DisconnectStrategy, MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy,
@@ -12,7 +13,6 @@ fn text(nanos: Nanos) -> String {
     duration::format(nanos)
 }
 
-/// Of restarts.
 pub(super) fn restart(policy: &RestartPolicy, errors: &mut Errors) {
     const MIN_INTERVAL: Nanos = Nanos::from_secs(5);
     errors.check(policy.mode == "delay" || policy.mode == "fail", || {
@@ -38,7 +38,7 @@ pub(super) fn restart(policy: &RestartPolicy, errors: &mut Errors) {
     });
 }
 
-/// Of reschedules. A policy that allows none has no rules.
+/// Validates a reschedule policy, unless it disables rescheduling.
 pub(super) fn reschedule(policy: &ReschedulePolicy, errors: &mut Errors) {
     const MIN_DELAY: Nanos = Nanos::from_secs(5);
     const MIN_INTERVAL: Nanos = Nanos::from_secs(15);
@@ -98,7 +98,7 @@ pub(super) fn reschedule(policy: &ReschedulePolicy, errors: &mut Errors) {
     }
 }
 
-/// Whether all attempts fit into the interval.
+/// Checks that all attempts fit into the interval.
 fn attempts_fit(policy: &ReschedulePolicy, errors: &mut Errors) {
     let (possible, needed) = viable(policy);
     if possible >= policy.attempts {
@@ -123,9 +123,10 @@ fn attempts_fit(policy: &ReschedulePolicy, errors: &mut Errors) {
     ));
 }
 
-/// How many attempts fit into the interval, and the interval that all of them need.
+/// Returns the number of attempts that fit into the interval, and the interval that all attempts
+/// need.
 fn viable(policy: &ReschedulePolicy) -> (i64, Nanos) {
-    /// More attempts are not counted one by one.
+    /// Attempts beyond this number are computed, not iterated.
     const COUNTED: i64 = 10_000;
     let (delay, ceiling, interval) = (policy.delay.0, policy.max_delay.0, policy.interval.0);
     if policy.delay_function == "constant" {
@@ -137,7 +138,8 @@ fn viable(policy: &ReschedulePolicy) -> (i64, Nanos) {
     let (mut needed, mut possible) = (0i64, 0i64);
     let (mut last, mut before) = (delay, 0i64);
     for attempt in 0..counted {
-        // Nomad: as long as waits grow, the last one alone counts; from the ceiling on they add up.
+        // As in Nomad, only the last delay counts while delays grow. Delays at the ceiling
+        // accumulate.
         let next = match (policy.delay_function.as_str(), attempt) {
             (_, 0) => delay,
             ("exponential", _) => last.saturating_mul(2),
@@ -154,7 +156,6 @@ fn viable(policy: &ReschedulePolicy) -> (i64, Nanos) {
     (if fits { policy.attempts } else { possible.min(counted) }, Nanos(needed))
 }
 
-/// Of updates.
 pub(super) fn update(update: &UpdateStrategy, errors: &mut Errors) {
     let zero = Nanos::ZERO;
     errors
@@ -199,7 +200,6 @@ pub(super) fn update(update: &UpdateStrategy, errors: &mut Errors) {
     });
 }
 
-/// Of migrations.
 pub(super) fn migrate(migrate: &MigrateStrategy, errors: &mut Errors) {
     errors.check(migrate.max_parallel >= 0, || {
         format!("MaxParallel must be >= 0 but found {}", migrate.max_parallel)
@@ -218,7 +218,6 @@ pub(super) fn migrate(migrate: &MigrateStrategy, errors: &mut Errors) {
     });
 }
 
-/// Of disconnects.
 pub(super) fn disconnect(strategy: &DisconnectStrategy, kind: JobType, errors: &mut Errors) {
     const RECONCILE: [&str; 4] =
         ["best_score", "keep_original", "keep_replacement", "longest_running"];

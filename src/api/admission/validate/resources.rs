@@ -1,11 +1,10 @@
-//! ◆ Rules of what a task asks for.
+//! Validation of a task's `resources` block. Pure: no I/O, clock or randomness.
 
 use stead_model::resources::{RequestedDevice, Resources};
 
 use super::constraint;
 use crate::admission::Errors;
 
-/// All that is wrong with what a task asks for.
 pub(super) fn resources(resources: &Resources) -> Errors {
     let mut errors = Errors::default();
     errors.check(resources.cores == 0 || resources.cpu == 0, || {

@@ -1,4 +1,4 @@
-//! ◆ Rules of services and checks.
+//! Validation of services and checks. Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::identity;
 use crate::admission::Errors;
 use crate::{duration, number};
 
-/// All that is wrong with a group's services, and with those of its tasks taken together.
+/// Validates a group's services, and the rules that span the services of the group and its tasks.
 pub(super) fn of_group(group: &TaskGroup) -> Errors {
     let mut errors = Errors::default();
     let mut seen = BTreeSet::new();
@@ -43,7 +43,7 @@ pub(super) fn of_group(group: &TaskGroup) -> Errors {
     errors
 }
 
-/// A script runs in a task: a group's service must say in which.
+/// A script check runs inside a task, so a group service must name that task.
 pub(super) fn script_checks(group: &TaskGroup) -> Errors {
     let mut errors = Errors::default();
     for service in &group.services {
@@ -59,7 +59,7 @@ pub(super) fn script_checks(group: &TaskGroup) -> Errors {
     errors
 }
 
-/// All that is wrong with a task's services.
+/// Validates a task's services.
 pub(super) fn of_task(task: &Task, group: &TaskGroup) -> Errors {
     let mut errors = Errors::default();
     let mut ports = Ports::default();
@@ -112,7 +112,7 @@ fn checks_of_task<'a>(service: &'a Service, ports: &mut Ports<'a>, errors: &mut 
     }
 }
 
-/// Port labels that services refer to, with the services.
+/// Referenced port labels, each with the services that use it.
 #[derive(Default)]
 struct Ports<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
 
@@ -193,7 +193,7 @@ fn one(service: &Service) -> Errors {
     errors
 }
 
-/// A label of RFC 1123, once interpolations are taken out.
+/// Checks that the name is an RFC 1123 label, ignoring interpolations.
 fn name(name: &str, errors: &mut Errors) {
     let mut rest = name;
     let mut plain = String::new();
@@ -271,7 +271,8 @@ fn of_nomad(service: &Service, errors: &mut Errors) {
             errors.push(text);
             continue;
         }
-        // Nomad: its own catalogue knows neither scripts nor gRPC, and no answers in a row.
+        // Unlike Nomad's provider, the built-in catalog supports script and gRPC checks and
+        // consecutive-result thresholds.
         if let Some(why) = common(check, &["grpc", "tcp", "http", "script"]) {
             errors.push(why);
         }
@@ -302,7 +303,7 @@ fn of_nomad(service: &Service, errors: &mut Errors) {
     });
 }
 
-/// What is wrong with a check first of all.
+/// Returns the first error of a check, by the rules common to both providers.
 fn common(check: &ServiceCheck, kinds: &[&str]) -> Option<String> {
     const SHORTEST: Nanos = Nanos::from_secs(1);
     let kind = check.kind.as_str();
@@ -352,7 +353,7 @@ fn common(check: &ServiceCheck, kinds: &[&str]) -> Option<String> {
     None
 }
 
-/// A path with a query, not a whole URL.
+/// Returns whether `path` has no scheme or host.
 fn is_relative(path: &str) -> bool {
     let scheme = path.split(['/', '?', '#']).next().unwrap_or_default();
     !scheme.contains(':') && !path.starts_with("//")

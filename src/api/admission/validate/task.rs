@@ -1,4 +1,4 @@
-//! ◆ Rules of a task.
+//! Validation of tasks. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use super::{constraint, identity, policy, resources, service, template, volume};
 use crate::admission::Errors;
 use crate::duration;
 
-/// Its logs and its cgroup are named after a task, with more beside it, and no file has a name of more than 255 bytes.
+/// Log files and cgroups are named after the task with a suffix, and file names are limited to 255
+/// bytes.
 const LONGEST_NAME: usize = 200;
 
-/// All that is wrong with a task.
 pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> Errors {
     let mut errors = Errors::default();
     name(task, &mut errors);
@@ -26,7 +26,7 @@ pub(super) fn task(job: &Job, group: &TaskGroup, task: &Task) -> Errors {
     template::artifacts(&task.artifacts, &mut errors);
     template::templates(&task.templates, &mut errors);
     if let Some(payload) = &task.dispatch_payload {
-        // It is written below the task's `local/`.
+        // The payload is written below the task's `local/` directory.
         errors.check(!payload.file.is_empty() && !template::escapes(&payload.file, 3), || {
             "Dispatch Payload validation failed: destination escapes allocation directory"
                 .to_owned()
@@ -58,7 +58,7 @@ fn name(task: &Task, errors: &mut Errors) {
     }
     errors.check(!name.contains(['/', '\\']), || "Task name cannot include slashes".to_owned());
     errors.check(!name.contains('\0'), || "Task name cannot include null characters".to_owned());
-    // Ours: it is the name of a directory.
+    // Stricter than Nomad: the name is used as a directory name.
     errors.check(!matches!(name, "." | ".."), || format!("Task cannot be named \"{name}\""));
     errors.check(name.len() <= LONGEST_NAME, || {
         format!("Task name cannot be longer than {LONGEST_NAME} bytes")

@@ -1,4 +1,5 @@
-//! ◆ Rules of templates, artifacts and dispatch payloads: what is written into a task's directory.
+//! Validation of templates, artifacts and dispatch payloads, which are all written into the task
+//! directory. Pure: no I/O, clock or randomness.
 
 use std::collections::HashMap;
 
@@ -9,11 +10,11 @@ use crate::{duration, number};
 
 const ESCAPES: &str = "destination escapes allocation directory";
 
-/// How far below the allocation's directory a task's directory begins.
+/// Depth of a task directory below the parent of the allocation directory.
 const TASK_DEPTH: i64 = 2;
 
-/// Whether a path relative to a directory `depth` levels below the allocation's parent leads out of the
-/// allocation. Nomad: interpolations count as one level.
+/// Returns whether `path` leaves the allocation directory. It is relative to a directory `depth`
+/// levels below the allocation's parent. As in Nomad, an interpolation counts as one level.
 pub(super) fn escapes(path: &str, depth: i64) -> bool {
     let mut level = depth;
     for part in path.split('/') {
@@ -29,7 +30,6 @@ pub(super) fn escapes(path: &str, depth: i64) -> bool {
     false
 }
 
-/// All that is wrong with templates.
 pub(super) fn templates(templates: &[Template], errors: &mut Errors) {
     let mut destinations: HashMap<&str, usize> = HashMap::new();
     for (at, template) in templates.iter().enumerate() {
@@ -97,7 +97,6 @@ fn one(template: &Template) -> Errors {
     errors
 }
 
-/// All that is wrong with artifacts.
 pub(super) fn artifacts(artifacts: &[TaskArtifact], errors: &mut Errors) {
     for (at, artifact) in artifacts.iter().enumerate() {
         errors.nest(&format!("Artifact {} validation failed", at + 1), &self::artifact(artifact));

@@ -1,11 +1,10 @@
-//! ◆ Rules of volumes and where they are mounted.
+//! Validation of volume requests and mounts. Pure: no I/O, clock or randomness.
 
 use stead_model::volume::{VolumeMount, VolumeRequest};
 use stead_model::{Job, JobType, TaskGroup};
 
 use crate::admission::Errors;
 
-/// All that is wrong with what a group asks of a volume.
 pub(super) fn request(request: &VolumeRequest, job: &Job, group: &TaskGroup) -> Errors {
     let mut errors = Errors::default();
     errors.check(!request.source.is_empty(), || "volume has an empty source".to_owned());
@@ -76,7 +75,6 @@ fn csi(request: &VolumeRequest, count: i64, errors: &mut Errors) {
     }
 }
 
-/// All that is wrong with where a task sees volumes.
 pub(super) fn mounts(mounts: &[VolumeMount], group: &TaskGroup, errors: &mut Errors) {
     for (at, mount) in mounts.iter().enumerate() {
         let found = self::mount(mount);

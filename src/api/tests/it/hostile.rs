@@ -1,4 +1,4 @@
-//! Whatever somebody sends, reading, checking, comparing and filtering end, and nothing panics.
+//! Decoding, validation, diffs and filters terminate without a panic on any input.
 
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
@@ -8,7 +8,7 @@ use stead_api::job::Job;
 use stead_api::{decode, diff, duration};
 use stead_model::Nanos;
 
-/// A job that says something of everything.
+/// Returns a job that sets every kind of block.
 fn rich() -> Value {
     json!({
         "ID": "x", "Type": "service", "Priority": 50, "Datacenters": ["*"], "Meta": {"a": "b"},
@@ -90,7 +90,7 @@ fn anything() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Puts `value` at the place that `path` picks.
+/// Replaces the value that `path` selects.
 fn replace(target: &mut Value, path: &[usize], value: Value) {
     let Some((first, rest)) = path.split_first() else {
         *target = value;
@@ -113,7 +113,7 @@ fn survive(value: Value) {
     let Ok((job, dropped)) = Job::decode(value) else { return };
     let written = serde_json::to_value(&job).unwrap();
     let (again, _) = Job::decode(written).unwrap();
-    assert_eq!(again, job, "a job that was read is read again as the same");
+    assert_eq!(again, job, "decoding is idempotent");
     if let Ok((job, warnings)) = admit(job, &dropped, &Surroundings::default()) {
         let text = warnings.text();
         assert!(text.is_empty() || text.contains("warning"));

@@ -1,4 +1,4 @@
-//! The job tree against `conformance/jobspec`.
+//! Compares job decoding and admission with `conformance/jobspec`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use stead_api::job::Job;
 
 use super::conformance;
 
-/// Every recorded `job run -output`, by name.
+/// Returns every recorded `job run -output`, with its name.
 pub(crate) fn outputs() -> Vec<(String, Value)> {
     let Some(dir) = conformance("jobspec/ok") else { return Vec::new() };
     let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).collect();
@@ -38,7 +38,7 @@ fn a_job_that_was_read_is_written_as_it_was() {
     println!("{} of {} jobs round-trip", outputs.len(), outputs.len());
 }
 
-/// Keys under these belong to the user.
+/// Fields whose keys are user-defined and keep their case.
 const FREE: &[&str] = &[
     "Config",
     "Meta",
@@ -100,18 +100,18 @@ fn ignore_policy(policy: &mut Value) {
     }
 }
 
-/// What differs from Nomad on purpose: job, path, why.
+/// Intended differences from Nomad: job, path and reason.
 const DIFFERENT: &[(&str, &str, &str)] = &[
     ("accepted-volume-type", "Volumes", "an empty map is written as null, as everywhere else"),
     (
         "logs-forms",
         "LogConfig.Disabled",
-        "`enabled = false` turns logs off; Nomad's servers forget it",
+        "`enabled = false` disables logs; Nomad's servers discard it",
     ),
     ("gateway-ingress", "refused", "Nomad tries to reach Consul"),
     ("gateway-ingress-tls", "refused", "Nomad tries to reach Consul"),
     ("gateway-terminating-mesh", "refused", "Nomad tries to reach Consul"),
-    ("multiregion", "refused", "Nomad looks for the regions first; both refuse"),
+    ("multiregion", "refused", "both reject the job, but Nomad checks the regions first"),
 ];
 
 #[test]
@@ -151,7 +151,7 @@ fn a_registered_job_has_nomads_defaults_and_implied_constraints_or_is_refused() 
         for (_, path, _) in DIFFERENT.iter().filter(|(job, _, _)| job == name) {
             let before = found.len();
             found.retain(|difference| !difference.contains(path));
-            assert!(found.len() < before, "{name}: {path} differs no more; take it off the list");
+            assert!(found.len() < before, "{name}: {path} no longer differs; remove it from the list");
         }
         differences.extend(found.iter().map(|d| format!("{name}: {d}")));
     }
@@ -170,7 +170,7 @@ fn a_job_that_a_server_showed_can_be_sent_back_unchanged() {
         let (job, dropped) = Job::decode(recorded["Job"].clone()).unwrap();
         assert!(dropped.is_empty(), "{name}: {dropped:?}");
         let (job, _) = admit(job, &dropped, &Surroundings::default()).unwrap();
-        // As the log and the disk have it.
+        // Round-trip through the storage encoding.
         let kept = stead_model::sparse_json::text(&job).unwrap();
         let kept: stead_model::Job = serde_json::from_str(&kept).unwrap();
         assert_eq!(kept, job, "{name}");
@@ -185,7 +185,7 @@ fn a_job_that_a_server_showed_can_be_sent_back_unchanged() {
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }
 
-/// What differs, by path.
+/// Collects the paths at which two values differ.
 pub(crate) fn differ(path: &str, theirs: &Value, ours: &Value, found: &mut Vec<String>) {
     match (theirs, ours) {
         (Value::Object(a), Value::Object(b)) => {

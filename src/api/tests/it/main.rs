@@ -1,4 +1,4 @@
-//! The api room against what Nomad answered.
+//! Tests of the `api` crate against recorded Nomad responses.
 #![recursion_limit = "256"]
 #![expect(
     clippy::unwrap_used,
@@ -14,7 +14,8 @@ mod refused;
 
 use std::path::PathBuf;
 
-/// The recordings, or none with a word about it: they live beside the repository, not in it.
+/// Returns a folder of the recordings, which are outside the repository. Reports a skip and returns
+/// `None` if it is absent.
 pub(crate) fn conformance(folder: &str) -> Option<PathBuf> {
     let root = std::env::var_os("STEAD_CONFORMANCE").map_or_else(
         || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance"),
@@ -24,6 +25,6 @@ pub(crate) fn conformance(folder: &str) -> Option<PathBuf> {
     if path.is_dir() {
         return Some(path);
     }
-    println!("skipped: {} is not there", path.display());
+    println!("skipped: {} does not exist", path.display());
     None
 }

@@ -1,4 +1,4 @@
-//! Tables of what Go's libraries answer.
+//! Compares with recorded outputs of Go libraries.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use stead_model::{Nanos, Timestamp};
 
 use super::conformance;
 
-/// The cases of a table, with its notes.
+/// Returns the notes and cases of a table.
 pub(crate) fn table(name: &str) -> (Value, Vec<Value>) {
     let Some(dir) = conformance("oracle") else { return (Value::Null, Vec::new()) };
     let mut table: Value =
@@ -56,14 +56,14 @@ fn durations_sizes_and_numbers_are_read_and_written_as_go_does() {
             Some(error) => json!({ "error": error }),
             None => json!({ "out": case["out"] }),
         };
-        // The table also has what nothing here needs.
+        // The table also covers operations that stead does not implement.
         let Some(ours) = answer(case["op"].as_str().unwrap(), &case["in"]) else { continue };
         asked += 1;
         if ours != expected {
             differences.push(format!("{}: {} {expected} became {ours}", case["name"], case["in"]));
         }
     }
-    println!("{asked} of {} are asked", cases.len());
+    println!("{asked} of {} cases checked", cases.len());
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }
 
@@ -92,7 +92,7 @@ fn shape(kind: &Value) -> Shape {
     Shape::Struct(fields.iter().map(|(name, kind)| (name.clone(), shape(kind))).collect())
 }
 
-/// How a case came out: `(stage, error)` or the answer.
+/// Returns the outcome of a case: the match result, or the stage and text of its error.
 fn filtered(text: &str, object: &Value, shape: &Shape) -> Value {
     match Filter::parse(text) {
         Err(error) => json!({"stage": "parse", "error": error.to_string()}),
@@ -103,7 +103,7 @@ fn filtered(text: &str, object: &Value, shape: &Shape) -> Value {
     }
 }
 
-/// Cases that differ, and why.
+/// Cases that differ on purpose, with the reason.
 const DIFFERENT_FILTERS: &[(&str, &str)] = &[("node/376", "the library panics")];
 
 #[test]
@@ -125,11 +125,11 @@ fn filters_match_what_nomads_match_and_refuse_the_rest_in_its_words() {
                 .push(format!("{}: {}\n   {expected}\n   {ours}", case["name"], case["filter"]));
         }
     }
-    println!("{} of {} hold", cases.len() - differences.len(), cases.len());
+    println!("{} of {} cases match", cases.len() - differences.len(), cases.len());
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }
 
-/// Cron expressions for which Nomad does not do what people mean.
+/// Cron expressions that Nomad misinterprets, with their intended meaning.
 const MEANT: &[(&str, &str)] = &[
     ("0 0 * * 01", "it is Monday"),
     ("0 0 * * 03", "it is Wednesday"),
@@ -140,7 +140,7 @@ const MEANT: &[(&str, &str)] = &[
     ("0 0 * * fri-sun", "it ends with Sunday"),
 ];
 
-/// Clocks of Lord Howe Island jump by half an hour, from 2:00 to 2:30: there is a half past two, which Go misses.
+/// On Lord Howe Island, DST moves clocks from 2:00 to 2:30. The time 2:30 exists, but Go skips it.
 const HALF_AN_HOUR: &[&str] = &["dst/183", "dst/195", "dst/197", "dst/209"];
 
 #[test]
@@ -162,7 +162,7 @@ fn cron_expressions_fire_as_in_go() {
         let crons: Result<Vec<Cron>, _> = specs.iter().map(|spec| Cron::parse(spec)).collect();
         let is_refused = match &crons {
             Ok(_) => false,
-            // Nomad takes ranges that run backwards, and never fires.
+            // Nomad accepts backward ranges and never fires.
             Err(CronError::Backwards(..)) => true,
             Err(error) => case["error"].as_str().is_some_and(|e| e.ends_with(&error.to_string())),
         };
@@ -177,7 +177,7 @@ fn cron_expressions_fire_as_in_go() {
             found.push(next);
             at = next;
         }
-        // Nomad: one of several that has ended ends them all, if it is not the first.
+        // In Nomad, an exhausted expression other than the first stops the whole schedule.
         let ended = specs.len() > 1 && expected.is_empty();
         let is_meant = MEANT.iter().any(|(spec, _)| [(*spec).to_owned()] == *specs)
             || HALF_AN_HOUR.contains(&text(&case["name"]).as_str());

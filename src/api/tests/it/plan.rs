@@ -1,4 +1,4 @@
-//! Differences between jobs against `conformance/plan`.
+//! Compares job diffs with `conformance/plan`.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use stead_model::plan::PlanAnnotations;
 use super::conformance;
 use super::refused::parse;
 
-/// Cases that differ, and why.
+/// Cases that differ on purpose, with the reason.
 const DIFFERENT: &[(&str, &str)] = &[];
 
 fn admitted(path: &Path) -> Option<Result<stead_model::Job, String>> {
@@ -22,7 +22,7 @@ fn admitted(path: &Path) -> Option<Result<stead_model::Job, String>> {
     Some(admit(job, &dropped, &around).map(|(job, _)| job).map_err(|e| e.to_string()))
 }
 
-/// Objects of one name have no order.
+/// Sorts objects that have the same name, because their order is unspecified.
 fn sort(value: &mut Value) {
     match value {
         Value::Object(map) => {
@@ -43,7 +43,7 @@ fn sort(value: &mut Value) {
     }
 }
 
-/// Text of a value whose keys are sorted.
+/// Formats a value with sorted keys.
 fn canonical(value: &Value) -> String {
     match value {
         Value::Object(map) => {
@@ -69,9 +69,9 @@ fn case(dir: &Path) -> Vec<String> {
             (Some(old), Some(Ok(new))) => ids(old) == ids(new),
             (_, new) => matches!(new, Some(Ok(_))),
         };
-        return if same { vec!["not refused".to_owned()] } else { Vec::new() };
+        return if same { vec!["not rejected".to_owned()] } else { Vec::new() };
     };
-    let Some(Ok(new)) = new else { return vec![format!("refused: {new:?}")] };
+    let Some(Ok(new)) = new else { return vec![format!("rejected: {new:?}")] };
     let steps = fs::read_to_string(dir.join("steps.txt")).unwrap_or_default();
     let old = old.map(|old| stead_model::Job { stop: steps.contains("stop"), ..old });
     let recorded: Value = serde_json::from_str(&recorded).unwrap();
@@ -88,7 +88,7 @@ fn case(dir: &Path) -> Vec<String> {
     found
 }
 
-/// The text of the difference, line by line in any order within blocks of one name.
+/// Compares the diff text with the recording, ignoring line order.
 fn text(dir: &Path, diff: &diff::JobDiff) -> Option<String> {
     let recorded = fs::read_to_string(dir.join("plan.txt")).unwrap();
     let recorded = recorded.split("\nScheduler dry-run").next().unwrap().trim_end();
@@ -118,10 +118,10 @@ fn differences_between_jobs_are_told_as_nomad_tells_them() {
         } else {
             differences.extend(found.iter().map(|d| format!("{name}: {d}")));
             if known {
-                differences.push(format!("{name} differs no more; take it off the list"));
+                differences.push(format!("{name} no longer differs; remove it from the list"));
             }
         }
     }
-    println!("{held} of {} cases hold", dirs.len());
+    println!("{held} of {} cases match", dirs.len());
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! Job files that parse and that the servers refuse: `conformance/jobspec/bad`.
+//! Job files that parse but fail validation, from `conformance/jobspec/bad`.
 
 use std::fs;
 use std::path::Path;
@@ -10,17 +10,17 @@ use stead_jobspec::{Inputs, NoFiles, ParseError, Source};
 
 use super::conformance;
 
-/// Cases whose text differs, and why. They are refused all the same.
+/// Cases that Nomad rejects and stead accepts, with the reason.
 const DIFFERENT: &[(&str, &str)] = &[
     (
         "sem-group-secret-doubled",
-        "our parser does not double a task's secrets, so nothing is wrong",
+        "the parser does not duplicate a task's secrets, so the job is valid",
     ),
-    ("sem-check-nomad-consul-fields", "the catalogue that is built in counts answers in a row"),
-    ("sem-check-nomad-grpc", "the catalogue that is built in checks over gRPC, too"),
+    ("sem-check-nomad-consul-fields", "the built-in catalog supports consecutive-result thresholds"),
+    ("sem-check-nomad-grpc", "the built-in catalog supports gRPC checks"),
 ];
 
-/// The job of an HCL file that needs nothing else.
+/// Parses a self-contained HCL job file.
 pub(crate) fn parse(path: &Path) -> Result<Value, ParseError> {
     let name = path.file_name().unwrap().to_string_lossy().into_owned();
     let source = Source::new(name, fs::read(path).unwrap());
@@ -56,7 +56,7 @@ fn jobs_that_break_a_rule_are_refused_in_nomads_words() {
         let known = DIFFERENT.iter().any(|(case, _)| case == name);
         match admit(job, &dropped, &Surroundings::default()) {
             Ok(_) if known => {}
-            Ok(_) => differences.push(format!("{name}: let in\n{output}")),
+            Ok(_) => differences.push(format!("{name}: accepted\n{output}")),
             Err(error) => {
                 let text = error.to_string();
                 let ours = lines(&text);
@@ -69,6 +69,6 @@ fn jobs_that_break_a_rule_are_refused_in_nomads_words() {
             }
         }
     }
-    println!("{same} of {total} refused in the same words, all others refused");
+    println!("{same} of {total} rejected with the same text");
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! ◇ `operator snapshot inspect`: what is in a snapshot, without a server.
+//! The `operator snapshot inspect` command, which needs no agent.
 
 use std::path::PathBuf;
 
@@ -11,12 +11,14 @@ use crate::cli::exit::Outcome;
 use crate::cli::format;
 use crate::cli::output::{self, pairs, row, table};
 
-/// Show what is in a snapshot
+/// Show a summary of a snapshot file
+///
+/// Reads and verifies the whole file locally. No agent is needed.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The snapshot
+    /// Snapshot file
     file: PathBuf,
-    /// Print it as JSON
+    /// Print the summary as JSON
     #[arg(long)]
     json: bool,
 }
@@ -32,8 +34,8 @@ pub(in crate::cli) fn run(args: &Args) -> Outcome {
         return Ok(0);
     }
     let keys = match &manifest.keyring.under_passphrase {
-        Some(_) => "open with the passphrase it was saved with",
-        None => "open with `key-encryption.key` of the server that saved it",
+        Some(_) => "encrypted with the snapshot's passphrase",
+        None => "encrypted with `key-encryption.key` of the server that saved the snapshot",
     };
     let stamp = manifest.created.0 / 1_000_000;
     let size = manifest.tables.values().map(|table| table.bytes).sum();

@@ -1,4 +1,4 @@
-//! ◇ `operator snapshot …`: inspect, restore, save, state.
+//! The `operator snapshot` commands, and the passphrase handling that they share.
 
 mod inspect;
 mod restore;
@@ -17,13 +17,13 @@ use crate::cli::exit::{Failure, Outcome};
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum Command {
-    /// Show what is in a snapshot
+    /// Show a summary of a snapshot file
     Inspect(inspect::Args),
-    /// Put a snapshot in the place of the servers' state
+    /// Replace the cluster state with a snapshot
     Restore(restore::Args),
-    /// Save the servers' state to a file
+    /// Save a snapshot of the cluster state
     Save(save::Args),
-    /// Print a snapshot as JSON
+    /// Print the contents of a snapshot file as JSON
     State(state::Args),
 }
 
@@ -36,29 +36,29 @@ pub(in crate::cli) async fn run(command: Command, connection: &Connection) -> Ou
     }
 }
 
-/// Opens a snapshot on this machine.
+/// Opens a local snapshot file.
 fn open(path: &Path) -> Result<Snapshot<File>, Failure> {
     let file = File::open(path).map_err(|error| unusable(path)(&error))?;
     Snapshot::open(file).map_err(|error| unusable(path)(&error))
 }
 
 fn unusable(path: &Path) -> impl Fn(&(dyn std::error::Error + 'static)) -> Failure + '_ {
-    move |error| Failure::new(format!("Snapshot {}: {}", path.display(), error::chain(error)))
+    move |error| Failure::new(format!("failed to read snapshot {}: {}", path.display(), error::chain(error)))
 }
 
-/// The passphrase: what the file says, or the environment.
+/// Reads the passphrase from `file`, or from `STEAD_SNAPSHOT_PASSPHRASE` if there is no file.
 fn passphrase(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
     let Some(file) = file else { return Ok(env("SNAPSHOT_PASSPHRASE")) };
     let what = format!("Error reading {}", file.display());
     let text = std::fs::read_to_string(file).map_err(|error| Failure::of(&what, &error))?;
     let text = text.trim_end_matches(['\n', '\r']);
     if text.is_empty() || text.contains(char::is_control) {
-        return Err(Failure::new(format!("{what}: it must hold one line, the passphrase")));
+        return Err(Failure::new(format!("{what}: expected a single non-empty line containing the passphrase")));
     }
     Ok(Some(text.to_owned()))
 }
 
-/// A client that tells the servers the passphrase.
+/// Returns a client that sends the passphrase with each request.
 fn client(connection: &Connection, passphrase: Option<String>) -> Client {
     if passphrase.is_some() {
         connection.warn_of_open_way("the passphrase");

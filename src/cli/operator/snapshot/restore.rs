@@ -1,4 +1,4 @@
-//! ◇ `operator snapshot restore`: a file in the place of the servers' state.
+//! The `operator snapshot restore` command.
 
 use std::path::PathBuf;
 
@@ -11,28 +11,31 @@ use crate::cli::connection::{self, Connection};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
-/// So much of it is read at once.
+/// Read buffer size for uploading the snapshot.
 const PIECE: usize = 256 * 1024;
 
-/// Put a snapshot in the place of the servers' state
+/// Replace the cluster state with a snapshot
 ///
-/// All that the servers know now is gone then, on every server. What runs and is in the snapshot goes on; what is not in it is
-/// stopped; what does not run is started. A snapshot that is damaged, or whose keys cannot be opened, changes nothing.
+/// The current state is discarded on every server. Running allocations that are in the snapshot
+/// keep running, others are stopped, and missing ones are started. If the snapshot is corrupt or
+/// its keys cannot be decrypted, nothing changes.
+///
+/// Example:
 ///
 ///   stead operator snapshot restore -passphrase-file ~/.passphrase backup.snap
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Args {
-    /// The snapshot
+    /// Snapshot file
     file: PathBuf,
-    /// A file with the passphrase it was saved with, or `key-encryption.key` of the server that saved it; without it the
-    /// passphrase of $`STEAD_SNAPSHOT_PASSPHRASE`
+    /// File containing the snapshot's passphrase, or the `key-encryption.key` of the server that
+    /// saved it [default: the value of `STEAD_SNAPSHOT_PASSPHRASE`]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
 pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome {
-    // What is no snapshot need not be sent.
+    // Check the header locally before uploading.
     drop(open(&args.file)?);
     let client = client(connection, passphrase(args.passphrase_file.as_ref())?);
     let file = tokio::fs::File::open(&args.file).await;
@@ -53,7 +56,8 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     })?;
     output::line("Snapshot Restored");
     output::note(
-        "Jobs that are newer than the snapshot end now. What another cluster than that of the snapshot started goes on: `stead node status -self` names it.",
+        "Jobs that are newer than the snapshot are being stopped. Tasks started by a \
+         different cluster keep running; `stead node status -self` lists them.",
     );
     Ok(0)
 }

@@ -1,4 +1,4 @@
-//! ◇ `operator snapshot save`: the servers' state in a file.
+//! The `operator snapshot save` command.
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -14,21 +14,24 @@ use crate::cli::connection::{Connection, failed};
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::output;
 
-/// Save the servers' state to a file
+/// Save a snapshot of the cluster state
 ///
-/// Jobs, allocations, variables, all that the servers know. What variables hold stays sealed: with a passphrase the file can be
-/// restored anywhere; without one, only where `key-encryption.key` of this server's data directory is too.
+/// The snapshot contains jobs, allocations, variables and all other server state. Variables stay
+/// encrypted. With a passphrase, the snapshot can be restored on any cluster. Without one,
+/// restoring it requires `key-encryption.key` from this server's data directory.
+///
+/// Example:
 ///
 ///   stead operator snapshot save -passphrase-file ~/.passphrase backup.snap
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(in crate::cli) struct Args {
-    /// The file, which must not be there yet [default: stead-state-DATE-TIME.snap]
+    /// File to create; must not exist [default: stead-state-DATE-TIME.snap]
     file: Option<PathBuf>,
-    /// A file with the passphrase; without it that of $`STEAD_SNAPSHOT_PASSPHRASE`
+    /// File containing the passphrase [default: the value of `STEAD_SNAPSHOT_PASSPHRASE`]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Also from a server that has no leader
+    /// Allow a snapshot from a non-leader, such as when the cluster has no leader
     #[arg(long)]
     stale: bool,
 }
@@ -42,8 +45,7 @@ pub(in crate::cli) async fn run(args: Args, connection: &Connection) -> Outcome 
     output::line(format!("State file written to {}", path.display()));
     if !has_passphrase {
         output::note(
-            "note: its variables can be opened only with the file `server/key-encryption.key` of the server's data directory; \
-             keep that too, or save with -passphrase-file",
+            "note: without a passphrase, restoring this snapshot requires `server/key-encryption.key` from the server's data directory\nhint: back up that file too, or save with -passphrase-file",
         );
     }
     Ok(0)
@@ -56,13 +58,13 @@ fn usual_name() -> PathBuf {
     format!("stead-state-{date}-{}.snap", now / 1_000_000_000).into()
 }
 
-/// Writes it under another name first: what bears the name is whole.
+/// Downloads to a `.part` file, verifies it and renames it, so that `path` is never incomplete.
 async fn save(client: &Client, path: &Path, stale: bool) -> Result<(), Failure> {
     let what = "Error saving snapshot";
     let unwritten =
         |error: std::io::Error| Failure::of(&format!("{what} to {}", path.display()), &error);
     if path.exists() {
-        return Err(Failure::new(format!("{what}: {} is there already", path.display())));
+        return Err(Failure::new(format!("{what}: {} already exists", path.display())));
     }
     let query: &[(&str, &str)] = if stale { &[("stale", "true")] } else { &[] };
     let sent =
@@ -79,7 +81,7 @@ async fn save(client: &Client, path: &Path, stale: bool) -> Result<(), Failure> 
             file.write_all(&piece).map_err(unwritten)?;
         }
         file.sync_all().map_err(unwritten)?;
-        // A backup that cannot be read is none.
+        // Verify that every row can be read back.
         for row in open(&part)? {
             row.map_err(|error| unusable(&part)(&error))?;
         }

@@ -1,4 +1,4 @@
-//! ◇ `operator snapshot state`: a snapshot as JSON, without a server.
+//! The `operator snapshot state` command, which needs no agent.
 
 use std::path::PathBuf;
 
@@ -9,12 +9,12 @@ use super::{open, unusable};
 use crate::cli::exit::Outcome;
 use crate::cli::{format, output};
 
-/// Print a snapshot as JSON
+/// Print the contents of a snapshot file as JSON
 ///
-/// What variables hold is sealed there too.
+/// Variables and token secrets stay encrypted. No agent is needed.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Args {
-    /// The snapshot
+    /// Snapshot file
     file: PathBuf,
 }
 

@@ -1,24 +1,26 @@
-//! ◆ The order in which the tasks of an allocation live and die.
+//! State machine that starts and stops the tasks of an allocation in order.
 //!
 //! ```text
-//!            Ready                      everything is dead
-//!  SettingUp ─────▶ Running ──────────────────────────────────▶ Done
-//!      │               │  ▲ all wait again
-//!      │     StartOver ▼  │
-//!      │           StartingOver
-//!      │               │
-//!      │   Stop · a task failed · the leader ended · only sidecars are left
-//!      │               ▼
-//!      │            Leaving ──▶ Lingering ── group shutdown_delay (Stop only) ──▶ Stopping ──▶ Done
-//!      │                                                                         ▲
-//!      └──── Stop, NotReady ─────────────────────────────────────────────────────┘
+//!             Ready                      all tasks are dead
+//!   SettingUp ─────▶ Running ──────────────────────────────────▶ Done
+//!       │               │  ▲ all tasks are waiting again
+//!       │     StartOver ▼  │
+//!       │            Restarting
+//!       │               │
+//!       │   Stop · a task failed · the leader exited · only sidecars are left
+//!       │               ▼
+//!       │         Deregistering ──▶ Delaying ── group shutdown_delay (Stop only) ──▶ Stopping ──▶ Done
+//!       │                                                                              ▲
+//!       └──── Stop, NotReady ──────────────────────────────────────────────────────────┘
 //!
-//!  Leaving takes its services out of the catalogue and out of the files that name them, if they are in it.
-//!  Running opens:   prestart ▶ main ▶ poststart              (poststop when all others are dead)
-//!  Stopping kills:  leader ▶ the others ▶ sidecars, each awaited, then opens poststop
+//!   Deregistering:    removes the services from the catalog and from rendered templates
+//!   Running starts:   prestart ▶ main ▶ poststart           (poststop when all others are dead)
+//!   Stopping kills:   leader ▶ other tasks ▶ sidecars, waiting for each, then starts poststop
 //! ```
 //!
-//! Which gate is open follows from how the tasks are, so a restarted agent needs no memory of its own here.
+//! The next tasks to start are derived from the task states alone, so nothing here is persisted.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -28,25 +30,25 @@ use stead_model::{Nanos, Steady, TaskGroup};
 use crate::task::event::Happening;
 use crate::task::lifecycle::Delay;
 
-/// When a task runs in the life of the group.
+/// Position of a task in the group's lifecycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Before the main tasks, and must succeed.
+    /// Must complete successfully before the main tasks start.
     Prestart,
-    /// From before the main tasks on, beside them.
+    /// Starts before the main tasks and runs alongside them.
     PrestartSidecar,
     /// A main task.
     Main,
-    /// Once the main tasks run.
+    /// Starts once the main tasks are running.
     Poststart,
-    /// Once the main tasks run, beside them.
+    /// Starts once the main tasks are running, and runs alongside them.
     PoststartSidecar,
-    /// When all others are dead.
+    /// Starts when all other tasks are dead.
     Poststop,
 }
 
 impl Role {
-    /// The role the job gives to `task`.
+    /// Reads the task's `lifecycle` block.
     pub fn of(task: &Task) -> Self {
         let Some(lifecycle) = &task.lifecycle else { return Self::Main };
         match (lifecycle.hook.as_str(), lifecycle.sidecar) {
@@ -59,7 +61,7 @@ impl Role {
         }
     }
 
-    /// Whether it runs beside the main tasks and ends with them.
+    /// Returns whether the task runs alongside the main tasks and stops with them.
     pub fn is_sidecar(self) -> bool {
         match self {
             Self::PrestartSidecar | Self::PoststartSidecar => true,
@@ -68,100 +70,100 @@ impl Role {
     }
 }
 
-/// How a task is, as its runner says.
+/// Status that a task runner reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Report {
-    /// Where it stands.
+    /// Current status.
     pub stand: Stand,
-    /// How many orders to start over it has obeyed.
+    /// Number of [`Action::StartOver`] commands that the task has processed.
     pub rounds: u64,
 }
 
-/// Where a task stands.
+/// Status of a task within the group's lifecycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stand {
-    /// Waits for its turn.
+    /// Not yet allowed to start.
     Waiting,
-    /// Is being started, for the first time or again.
+    /// Starting or restarting.
     Pending,
-    /// Runs.
+    /// The process is running.
     Running,
-    /// Is over.
+    /// Stopped and not restarting.
     Dead {
-        /// Whether it failed.
+        /// Whether the task failed.
         failed: bool,
     },
 }
 
-/// What can happen.
+/// Input of [`Lifecycle::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// What the tasks share is there.
+    /// The directory and network are set up.
     Ready,
-    /// What the tasks share cannot be made; the reason is for people.
+    /// Setup failed, with a human-readable reason.
     NotReady(String),
-    /// A task is like this now.
+    /// A task reported its status.
     Report {
-        /// Its name.
+        /// Name of the task.
         task: String,
-        /// How it is.
+        /// New status.
         report: Report,
     },
-    /// End it all.
+    /// Stop all tasks.
     Stop(Delay),
-    /// End it all, without what would run after the rest.
+    /// Stop all tasks and skip the poststop tasks.
     Expire(Delay),
-    /// Stop all tasks and run them again in order.
+    /// Stop all tasks and start them again in order.
     StartOver {
-        /// For people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// The catalogue has services of it.
+    /// The allocation has registered services.
     Listed,
-    /// Nobody is told of its services any more, or whoever is cannot be reached.
+    /// The services are deregistered, or the wait timed out.
     Left,
-    /// A time that was asked for has come.
+    /// The timer fired.
     Tick,
 }
 
-/// What is to be done.
+/// Output of [`Lifecycle::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// It is the task's turn.
+    /// Allow the task to start.
     Open(String),
     /// Stop the task.
     Kill {
-        /// Its name.
+        /// Name of the task.
         task: String,
-        /// Whether it is given its shutdown delay.
+        /// Whether its `shutdown_delay` applies.
         delay: Delay,
     },
-    /// Record this about the task.
+    /// Record a task event.
     Tell {
-        /// Its name.
+        /// Name of the task.
         task: String,
-        /// What.
+        /// Event to record.
         happening: Happening,
     },
-    /// The task will never be started, and has failed.
+    /// Mark the task as failed without starting it.
     Fail {
-        /// Its name.
+        /// Name of the task.
         task: String,
-        /// For people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// The task waits for its turn again, after it has been stopped if it runs.
+    /// Stop the task if it is running, and return it to `Waiting`.
     StartOver {
-        /// Its name.
+        /// Name of the task.
         task: String,
-        /// For people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// See to it that nobody is told of its services any more; answered by `Left`.
+    /// Deregister the services, then send [`Event::Left`].
     Leave,
     /// Send `Tick` at this time.
     WakeAt(Steady),
-    /// No task runs or will run: undo what they shared.
+    /// All tasks are dead. Release the shared resources.
     Finish,
 }
 
@@ -170,7 +172,7 @@ enum Stage {
     SettingUp,
     Running,
     StartingOver,
-    /// `linger` is how long it stays once nobody is sent to it any more.
+    /// `linger` is the delay between deregistration and the first kill.
     Leaving {
         delay: Delay,
         linger: Nanos,
@@ -185,7 +187,7 @@ enum Stage {
 }
 
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "they change apart from each other")]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 struct Entry {
     role: Role,
     leader: bool,
@@ -208,23 +210,23 @@ impl Entry {
     }
 }
 
-/// The tasks of one allocation.
+/// Lifecycle state of the tasks of one allocation.
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "answers to separate questions")]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Lifecycle {
     stage: Stage,
     tasks: BTreeMap<String, Entry>,
     shutdown_delay: Nanos,
     rounds: u64,
     ready: bool,
-    /// Whether the catalogue of services has any of it.
+    /// Whether any of its services are registered.
     listed: bool,
-    /// Whether it ends without its poststop tasks.
+    /// Whether poststop tasks are skipped.
     expired: bool,
 }
 
 impl Lifecycle {
-    /// The tasks of a group, each as its runner says it is.
+    /// Creates the state from the group's tasks and their current reports.
     pub fn new<'a>(
         tasks: impl IntoIterator<Item = (&'a Task, Report)>,
         shutdown_delay: Option<Nanos>,
@@ -250,7 +252,7 @@ impl Lifecycle {
         }
     }
 
-    /// What the job says now, after an update in place.
+    /// Applies an in-place update of the group.
     pub fn renew(&mut self, group: &TaskGroup) {
         self.shutdown_delay = group.shutdown_delay.unwrap_or_default();
         for task in &group.tasks {
@@ -260,12 +262,12 @@ impl Lifecycle {
         }
     }
 
-    /// Whether it is over.
+    /// Returns whether all tasks have finished.
     pub fn is_done(&self) -> bool {
         self.stage == Stage::Done
     }
 
-    /// Whether it is being ended, or has.
+    /// Returns whether the allocation is stopping or has stopped.
     pub fn is_stopping(&self) -> bool {
         match self.stage {
             Stage::Leaving { .. }
@@ -276,7 +278,7 @@ impl Lifecycle {
         }
     }
 
-    /// What follows from `event`.
+    /// Applies `event` and returns the actions to perform.
     pub fn step(&mut self, event: Event, now: Steady) -> Vec<Action> {
         let mut actions = Vec::new();
         match event {
@@ -336,7 +338,7 @@ impl Lifecycle {
             Stage::Stopping { delay: Delay::Observe } if delay == Delay::Skip => {
                 self.stage = Stage::Stopping { delay };
                 for entry in self.tasks.values_mut().filter(|entry| !entry.is_dead()) {
-                    // It is told again, and waits no longer.
+                    // Send the kill again, this time without the delay.
                     entry.killed = false;
                 }
             }
@@ -347,7 +349,7 @@ impl Lifecycle {
         }
     }
 
-    /// Begins the end.
+    /// Begins stopping, with deregistration first if there are services.
     fn leave(&mut self, delay: Delay, linger: Nanos, now: Steady, actions: &mut Vec<Action>) {
         if self.listed {
             self.stage = Stage::Leaving { delay, linger };
@@ -404,7 +406,7 @@ impl Lifecycle {
             .map(|(task, _)| task.as_str())
     }
 
-    /// Looks at how everything is and does what is due.
+    /// Performs every transition that the current task states allow.
     fn settle(&mut self, now: Steady, actions: &mut Vec<Action>) {
         if self.stage == Stage::StartingOver {
             let back = |entry: &Entry| {
@@ -442,7 +444,7 @@ impl Lifecycle {
         self.leave(Delay::Observe, Nanos::ZERO, now, actions);
     }
 
-    /// Why the rest of the group has to end, if it has to.
+    /// Returns the event that requires the remaining tasks to stop, if any.
     fn end(&self) -> Option<Happening> {
         self.live().next()?;
         let before_poststop = || self.tasks.iter().filter(|(_, e)| e.role != Role::Poststop);
@@ -479,7 +481,8 @@ impl Lifecycle {
                 continue;
             }
             entry.opened = true;
-            // A prestart task whose end was missed while the agent was away does not run beside the main tasks.
+            // A prestart task whose exit was missed during agent downtime must not run again
+            // alongside the main tasks.
             if entry.role == Role::Prestart && main_began {
                 actions.push(Action::Kill { task: task.clone(), delay: Delay::Skip });
             } else {

@@ -201,7 +201,8 @@ fn any_group() -> impl Strategy<Value = Vec<Task>> {
 }
 
 proptest! {
-    /// Obedient tasks, a stop at any time: the group always ends, and every task was told at most once.
+    /// After any sequence of reports, a stop finishes the group as long as the tasks follow their
+    /// commands.
     #[test]
     fn a_stopped_group_always_ends(
         tasks in any_group(),

@@ -1,4 +1,5 @@
-//! ◇ What time decides about an allocation: its health, and whether it may go on.
+//! Time-based decisions of the allocation runner: deployment health, `stop_on_client_after` and
+//! `max_run_duration`.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::task::handle::{Order as TaskOrder, TaskLine};
 use crate::task::lifecycle::Delay;
 
 impl Runner {
-    /// Ends it where the job says that it may not go on for so long without servers.
+    /// Stops the allocation if no server has responded within `stop_on_client_after`.
     pub(super) fn watch_contact(&mut self) -> Vec<Action> {
         let limit = status::alone_for_at_most(&self.row.alloc);
         let Some(limit) = limit.filter(|_| !self.life.is_stopping() && !self.row.ended) else {
@@ -27,16 +28,17 @@ impl Runner {
             self.wake_at(context::steady().plus(remaining));
             return Vec::new();
         }
-        tracing::warn!(alloc = %self.row.alloc.id, "no server answers, so it ends");
+        tracing::warn!(alloc = %self.row.alloc.id, "stopping allocation: no server contact within stop_on_client_after");
         self.row.forsaken = true;
         self.save();
-        let message = format!("No server answered for {:?} (stop_on_client_after)", limit.to_std());
+        let message = format!("No server contact for {:?} (stop_on_client_after)", limit.to_std());
         let mut actions = self.told_to_all("Client", &message);
         actions.extend(self.stop(Delay::Observe));
         actions
     }
 
-    /// Ends it where the job says that it may run for so long only. Nomad: counted from the start of its first task.
+    /// Stops the allocation after `max_run_duration`. As in Nomad, the duration counts from the
+    /// start of the first task.
     pub(super) fn watch_age(&mut self) -> Vec<Action> {
         let limit = self.row.alloc.group().and_then(|group| group.max_run_duration);
         let Some(limit) = limit.filter(|_| !self.life.is_stopping() && !self.row.ended) else {
@@ -50,13 +52,13 @@ impl Runner {
         }
         self.row.expired = true;
         self.save();
-        let message = format!("It ran for {} (max_run_duration)", duration::format(limit));
+        let message = format!("Allocation ran for {} (max_run_duration)", duration::format(limit));
         let mut actions = self.told_to_all(EXPIRED, &message);
         actions.extend(self.stop(Delay::Observe));
         actions
     }
 
-    /// Writes down when the first of its tasks started, if one has.
+    /// Journals the start time of the first task, if any task has started.
     fn note_beginning(&mut self) -> Option<Steady> {
         let start = |line: &TaskLine| {
             let view = line.view.borrow();
@@ -68,7 +70,7 @@ impl Runner {
         self.began
     }
 
-    /// How the templates are that the servers changed under running tasks.
+    /// Returns the render status of each task's templates, if an in-place update changed them.
     fn rewritten(&self) -> BTreeMap<String, Templates> {
         let lines = self.lines.iter().filter(|_| self.row.rewritten);
         let known = |(task, line): (&String, &TaskLine)| {
@@ -81,7 +83,7 @@ impl Runner {
 
     pub(super) async fn watch_health(&mut self) {
         let Some(terms) = health::Terms::of(&self.row.alloc) else { return };
-        // What is checked is known only when the network is there.
+        // The checks are resolved only after the network is set up.
         if self.row.health.is_some() || self.row.ended || self.attaching {
             return;
         }

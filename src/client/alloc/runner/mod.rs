@@ -1,8 +1,8 @@
-//! ◇ Acts for one allocation: waits for an order, a change of a task or a time, steps the [`Lifecycle`], does what it
-//! says, and tells the servers how it is.
+//! Event loop of one allocation. It feeds commands, task changes and timers to the `Lifecycle`,
+//! performs the resulting actions, and reports the status to the servers.
 //!
-//! A terminal state is told only when what the tasks shared is undone, so that whoever is placed next finds its
-//! ports and addresses free.
+//! A terminal status is reported only after the shared resources are released, so that the next
+//! allocation finds the ports and addresses free.
 
 mod deadlines;
 mod report;
@@ -38,17 +38,16 @@ use crate::task::prepare::Attached;
 use crate::task::restart::Ending;
 use crate::task::runner as task_runner;
 
-/// Orders an allocation may have waiting.
 const MAILBOX: usize = 16;
 
-/// An allocation to run.
+/// Arguments of an allocation runner.
 pub(crate) struct Start {
     pub site: Arc<Site>,
     pub board: Arc<StatusBoard>,
     pub row: AllocRow,
-    /// As an earlier agent left them; none for an allocation that is new.
+    /// Task rows recovered from the journal, or `None` for a new allocation.
     pub tasks: Option<BTreeMap<String, TaskRow>>,
-    /// Told when the allocation ended or is gone.
+    /// Notified when the allocation has ended or been removed.
     pub changed: Arc<Notify>,
 }
 
@@ -64,21 +63,22 @@ struct Runner {
     changed: Arc<Notify>,
     tasks_changed: Arc<Notify>,
     wake: Option<Steady>,
-    /// Since when its health is watched. A new agent begins anew, as nobody saw it for a while and its checks start afresh.
+    /// Start of health tracking. It is reset by an agent restart, because the allocation was
+    /// unobserved and its checks start over.
     since: Steady,
-    /// [`AllocRow::began`], by the clock of waits.
+    /// `AllocRow::began` in monotonic time.
     began: Option<Steady>,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     told: Option<Allocation>,
-    /// Whether what the tasks share is being made.
+    /// Whether setup is in progress.
     attaching: bool,
-    /// Whether the row was saved while that was being made, and so without it.
+    /// Whether the row was saved during setup, and therefore without the result of setup.
     is_overtaken: bool,
     remains: Remains,
     out: watch::Sender<View>,
 }
 
-/// Begins to act for an allocation. Returns when its tasks are found again, or wait for their turn.
+/// Spawns the runner. Returns once all tasks are reattached or waiting to start.
 pub(crate) async fn run(start: Start, tasks: &Tasks) -> AllocLine {
     let (orders, mailbox) = mpsc::channel(MAILBOX);
     let is_journaled = start.tasks.is_some();
@@ -90,14 +90,14 @@ pub(crate) async fn run(start: Start, tasks: &Tasks) -> AllocLine {
     line
 }
 
-/// What is left of an allocation here.
+/// Progress of removing the allocation's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Remains {
-    /// At least its files.
+    /// The files still exist.
     Files,
-    /// They are being removed.
+    /// Removal is in progress.
     Going,
-    /// Nothing, or nothing that this agent can remove.
+    /// Removal has finished or failed.
     Nothing,
 }
 
@@ -159,13 +159,13 @@ impl Runner {
         }
     }
 
-    /// The first step, new or after a restart of the agent, which wrote the allocation down then.
+    /// Starts the first background operation. `is_journaled` is set for a recovered allocation.
     fn begin(&mut self, is_journaled: bool) {
-        // An earlier agent may have ended before the tasks had stopped.
+        // The previous agent may have exited before the tasks stopped.
         if self.row.doomed && (self.row.ended || self.lines.is_empty() || self.tasks_are_over()) {
             self.destroy();
         } else if self.row.ended || self.tasks_are_over() {
-            // Nothing to set up; what is undone already is undone again at no cost.
+            // No setup is needed. Teardown is idempotent.
             self.work.push(Box::pin(detached(self.parts())));
         } else {
             self.attaching = true;
@@ -190,7 +190,7 @@ impl Runner {
         while self.remains != Remains::Nothing && (!leaving || self.is_undoing()) {
             let actions = tokio::select! {
                 biased;
-                // Tasks that run go on; the next agent takes them over.
+                // Running tasks keep running. The next agent reattaches to them.
                 () = &mut at_rest, if !leaving => {
                     leaving = true;
                     self.look()
@@ -199,7 +199,7 @@ impl Runner {
                     Some(order) => self.obey(order).await,
                     None => return,
                 },
-                // A stream gives up nothing when it is not polled to its end.
+                // Cancel safe: `FuturesUnordered` keeps its pending futures.
                 Some(done) = self.work.next() => self.completed(done),
                 () = self.tasks_changed.notified() => self.look(),
                 answer = self.services.next() => {
@@ -223,8 +223,8 @@ impl Runner {
         }
     }
 
-    /// What is being undone is undone to its end, as a task is. What is being made for tasks that are still wanted is left
-    /// to the next agent.
+    /// Returns whether shutdown must wait for a teardown in progress. A setup for tasks that should
+    /// keep running is left to the next agent.
     fn is_undoing(&self) -> bool {
         !self.work.is_empty() && (!self.attaching || self.life.is_stopping())
     }
@@ -255,7 +255,7 @@ impl Runner {
             }
             Order::StartOver { reason, reply } => {
                 let refused = self.life.is_stopping() || self.row.alloc.is_server_terminal();
-                // Whoever asked may have gone.
+                // The caller may have been cancelled.
                 drop(reply.send(if refused { Err(ClientError::ShouldNotRun) } else { Ok(()) }));
                 if refused {
                     return Vec::new();
@@ -267,7 +267,7 @@ impl Runner {
 
     async fn update(&mut self, alloc: Arc<Allocation>) -> Vec<Action> {
         if alloc.deployment_id != self.row.alloc.deployment_id {
-            // Those of the deployment before may not have been borne yet.
+            // Templates changed by the previous deployment may not have proven healthy yet.
             let is_unproven = self.row.rewritten && self.row.health.is_none();
             let groups = alloc.group().zip(self.row.alloc.group());
             let differ = groups.is_some_and(|(new, old)| !new.has_templates_of(old));
@@ -275,7 +275,7 @@ impl Runner {
             self.row.health = None;
             (self.row.since, self.since) = (context::now(), context::steady());
         }
-        // Servers that restored a snapshot remember how it was then.
+        // After a snapshot restore, the servers may consider a stopped allocation to be running.
         let was_unwanted = self.row.alloc.is_server_terminal();
         self.row.recalled |= self.row.ended && was_unwanted && !alloc.is_server_terminal();
         self.told.take_if(|told| told.client_status != alloc.client_status);
@@ -293,7 +293,7 @@ impl Runner {
         if self.attaching { Vec::new() } else { self.offer() }
     }
 
-    /// Ends it all.
+    /// Stops all tasks.
     fn stop(&mut self, delay: Delay) -> Vec<Action> {
         let mut actions = Vec::new();
         if !self.row.services.is_empty() {
@@ -304,7 +304,7 @@ impl Runner {
         actions
     }
 
-    /// Looks up what it offers; tells its tasks of what cannot be.
+    /// Resolves the services, and records a task event for each error.
     fn offer(&mut self) -> Vec<Action> {
         let node = Arc::clone(&self.site.node.borrow());
         let attached = Arc::clone(&self.attached.borrow());
@@ -344,7 +344,7 @@ impl Runner {
                 if failures.is_empty() {
                     self.forget();
                 } else {
-                    // The row stays, so the next agent tries again.
+                    // Keep the journal row, so that the next agent retries.
                     self.remains = Remains::Nothing;
                 }
                 Vec::new()
@@ -358,8 +358,9 @@ impl Runner {
             && runs
             && !self.life.is_stopping()
         {
-            // Of an earlier agent. What keeps this one from taking it over, a full disk perhaps, is no reason to end it.
-            tracing::warn!(alloc = %self.row.alloc.id, %reason, "not taken over yet; its tasks go on");
+            // The tasks were started by a previous agent. A failed recovery, such as on a full
+            // disk, is no reason to stop them.
+            tracing::warn!(alloc = %self.row.alloc.id, %reason, "failed to recover the allocation; its tasks keep running, retrying");
             self.work.push(Box::pin(attached_later(self.parts())));
             return if self.is_unwanted() { self.stop(self.delay()) } else { Vec::new() };
         }
@@ -376,15 +377,15 @@ impl Runner {
                 let mut actions = self.offer();
                 actions.extend(self.life.step(Event::Ready, context::steady()));
                 if is_severed {
-                    let reason = "The allocation's network had to be made anew".to_owned();
+                    let reason = "The allocation's network was recreated".to_owned();
                     actions.extend(self.life.step(Event::StartOver { reason }, context::steady()));
                 }
                 actions
             }
             Err(reason) => {
-                tracing::warn!(alloc = %self.row.alloc.id, %reason, "cannot be set up");
+                tracing::warn!(alloc = %self.row.alloc.id, %reason, "failed to set up the allocation");
                 if let Some(what) = node::shortage(&reason) {
-                    self.site.tell(&format!("Allocations fail: the machine is short of {what}"));
+                    self.site.tell(&format!("Allocations are failing: the host is out of {what}"));
                 }
                 self.life.step(Event::NotReady(reason), context::steady())
             }
@@ -392,13 +393,13 @@ impl Runner {
         if self.life.is_done() {
             actions.push(Action::Finish);
         } else if self.is_unwanted() {
-            // Of an earlier agent: tasks that run are stopped in order, as they would have been.
+            // Resume the stop that the previous agent did not finish.
             actions.extend(self.stop(self.delay()));
         }
         actions
     }
 
-    /// Whether it is to end, which an earlier agent may not have got to.
+    /// Returns whether the allocation should be stopped.
     fn is_unwanted(&self) -> bool {
         let AllocRow { alloc, doomed, forsaken, expired, .. } = &self.row;
         alloc.is_server_terminal() || *doomed || *forsaken || *expired
@@ -406,14 +407,14 @@ impl Runner {
 
     fn tell_failures(&self, failures: &[String]) {
         for failure in failures {
-            tracing::warn!(alloc = %self.row.alloc.id, %failure, "something is left behind");
+            tracing::warn!(alloc = %self.row.alloc.id, %failure, "failed to clean up the allocation");
         }
     }
 
     fn forget(&mut self) {
         self.remains = Remains::Nothing;
         if let Err(error) = self.site.journal.note(vec![Entry::Forget(&self.row.alloc.id)]) {
-            tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "not forgotten");
+            tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "failed to remove the allocation from the journal");
         }
     }
 
@@ -453,7 +454,8 @@ impl Runner {
             Action::StartOver { task, reason } => (task, TaskOrder::StartOver(reason)),
             Action::Leave => {
                 self.publish();
-                // The command that ends an allocation has taken its services out of the catalogue.
+                // If the servers stopped the allocation, the same command already deregistered its
+                // services.
                 let is_out = self.row.alloc.is_server_terminal();
                 let board = (!is_out).then(|| Arc::clone(&self.board));
                 let alloc = Arc::clone(&self.row.alloc);
@@ -464,7 +466,7 @@ impl Runner {
                 self.wake_at(time);
                 return;
             }
-            // What is being made is undone when it is there.
+            // Teardown follows when the setup in progress completes.
             Action::Finish if self.attaching => return,
             Action::Finish => {
                 self.work.push(Box::pin(detached(self.parts())));
@@ -487,7 +489,7 @@ impl Runner {
             .collect()
     }
 
-    /// Does what checks need.
+    /// Performs the actions that the checks requested.
     async fn serve(&mut self, needs: Needs) {
         if let Some(time) = needs.wake {
             self.wake_at(time);
@@ -495,7 +497,7 @@ impl Runner {
         for (name, reason) in needs.restarts {
             let is_meant = |task: &String| name.is_empty() || *task == name;
             for (_, line) in self.lines.iter().filter(|(task, _)| is_meant(task)) {
-                // One that does not run any more needs no restart, so nobody waits for the answer.
+                // Ignore the reply: a task that is no longer running needs no restart.
                 let (reply, _) = oneshot::channel();
                 let (reason, counted_as) = (reason.clone(), Ending::Unhealthy);
                 line.tell(TaskOrder::Restart { reason, counted_as, reply }).await;
@@ -503,7 +505,7 @@ impl Runner {
         }
     }
 
-    /// Of an allocation that is being ended nothing is there.
+    /// Returns the availability of each task, or nothing while the allocation is stopping.
     fn presences(&self) -> Presences {
         if self.life.is_stopping() {
             return Presences::new();
@@ -511,7 +513,7 @@ impl Runner {
         services::presences(&self.row.alloc, &self.lines)
     }
 
-    /// Sees to what the catalogue is to have.
+    /// Updates the service registrations in the row.
     fn list_services(&mut self) {
         let services = self.services.listed(&self.presences(), &self.row.services);
         if services != self.row.services {
@@ -523,16 +525,16 @@ impl Runner {
     fn save(&mut self) {
         self.is_overtaken |= self.attaching;
         if let Err(error) = self.site.journal.note(vec![Entry::Alloc(&self.row)]) {
-            tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "state not kept");
+            tracing::warn!(alloc = %self.row.alloc.id, error = %error::chain(&error), "failed to journal the allocation");
         }
     }
 }
 
-/// Completes when the agent stops and no task has anything left to do.
+/// Completes once the agent is stopping and all task runners have exited.
 async fn at_rest(views: Vec<watch::Receiver<TaskView>>, stop: Stop) {
     stop.cancelled().await;
     for mut view in views {
-        // An error says that the task's runner has ended.
+        // `changed` fails when the task runner exits.
         while view.changed().await.is_ok() {}
     }
 }

@@ -1,4 +1,4 @@
-//! ◇ How an allocation is, for the servers and for whoever watches it here.
+//! Publishes the status of an allocation to the servers and to local watchers.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::alloc::handle::View;
 use crate::alloc::status;
 
 impl Runner {
-    /// How it is, for the servers.
+    /// Builds the status update for the servers.
     fn told(&self) -> Allocation {
         let states = self.task_states();
         let (client_status, description) = status::told(&states, &self.row);

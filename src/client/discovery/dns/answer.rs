@@ -1,4 +1,4 @@
-//! ◆ The answer to a question about one of our names.
+//! Builds the responses to queries within the service domain. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,15 +11,16 @@ use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 use super::question::{Domain, Question, Wanted};
 use super::{Instance, Transport};
 
-/// Seconds for which an answer may be kept.
+/// TTL of all records, in seconds.
 const TTL: u32 = 0;
-/// What a datagram may hold when who asks says nothing of it (RFC 1035) …
+/// Maximum UDP response size without EDNS (RFC 1035).
 const PLAIN: u16 = 512;
-/// … and what no datagram of ours exceeds, so that it is never split on its way.
+/// Maximum UDP response size with EDNS, chosen to avoid IP fragmentation.
 const LARGEST: u16 = 1232;
 
 impl Question {
-    /// The answer. `instances` are those of the service that is asked for; `None` when nobody can say who they are.
+    /// Builds the response. `instances` are those of the queried service, or `None` if they are
+    /// unknown.
     pub fn answer(&self, domain: &Domain, instances: Option<&[Instance]>) -> Message {
         let asked = self.message.metadata;
         let mut answer = Message::response(asked.id, asked.op_code);
@@ -51,13 +52,14 @@ impl Question {
             }
         };
         if answer.answers.is_empty() && answer.metadata.response_code != ResponseCode::ServFail {
-            // RFC 2308: by this record a negative answer is told from a referral.
+            // RFC 2308: the SOA record distinguishes a negative answer from a referral.
             answer.add_authority(authority(domain));
         }
         answer
     }
 
-    /// The host whose addresses are the service's, when one is asked for and no instance has any.
+    /// Returns the CNAME target for an address query, if all instances have hostnames instead of IP
+    /// addresses.
     pub fn host(&self, instances: &[Instance]) -> Option<Name> {
         let is_asked = matches!(self.query.query_type(), RecordType::A | RecordType::AAAA);
         let is_address = |instance: &Instance| instance.address.parse::<IpAddr>().is_ok();
@@ -67,7 +69,7 @@ impl Question {
         instances.iter().find_map(|instance| host_name(&instance.address))
     }
 
-    /// The same question about `host`, for those who know it.
+    /// Encodes the same query for `host`, to forward upstream.
     pub fn about(&self, host: &Name) -> Option<Vec<u8>> {
         let asked = self.message.metadata;
         let mut question = Message::new(asked.id, MessageType::Query, OpCode::Query);
@@ -76,7 +78,7 @@ impl Question {
         question.to_vec().ok()
     }
 
-    /// Has `answer` lead to `host`, with what others `told` of that.
+    /// Adds a CNAME to `host`, and the records of the upstream response, to `answer`.
     pub fn lead(&self, answer: &mut Message, host: Name, told: Option<&[u8]>) {
         answer.authorities.clear();
         answer.add_answer(record(self.query.name().clone(), RData::CNAME(CNAME(host))));
@@ -84,7 +86,7 @@ impl Question {
         answer.add_answers(told.into_iter().flat_map(|told| told.answers));
     }
 
-    /// The most that the answer's packet may hold.
+    /// Returns the maximum size of the response, in bytes.
     pub fn limit(&self, transport: Transport) -> u16 {
         match transport {
             Transport::Udp => self.message.max_payload().clamp(PLAIN, LARGEST),
@@ -97,8 +99,8 @@ impl Question {
         asked == kind || asked == RecordType::ANY
     }
 
-    /// Each answer begins with another instance, so that those who take the first one are spread. The question's number is as good as
-    /// a random one.
+    /// Adds the records of all instances, rotated by the query ID to balance clients that use only
+    /// the first.
     fn add_instances(&self, answer: &mut Message, domain: &Domain, instances: &[Instance]) {
         let first = usize::from(self.message.metadata.id) % instances.len();
         let (later, sooner) = instances.split_at(first);
@@ -124,14 +126,15 @@ impl Question {
         }
     }
 
-    /// The address as a record, if one of its kind is asked for.
+    /// Returns the address record, if the query type matches its family.
     fn address(&self, address: IpAddr) -> Option<Record> {
         let kind = if address.is_ipv4() { RecordType::A } else { RecordType::AAAA };
         self.asks_for(kind).then(|| record(self.query.name().clone(), of(address)))
     }
 }
 
-/// The packet. What does not fit is left out and the packet says so: who asks comes again over a connection.
+/// Encodes a response. If it exceeds `limit`, it is truncated and flagged, so that the client
+/// retries over TCP.
 pub fn encode(answer: &Message, limit: u16) -> Option<Vec<u8>> {
     let mut packet = Vec::with_capacity(usize::from(PLAIN));
     let mut encoder = BinEncoder::new(&mut packet);
@@ -155,7 +158,7 @@ fn record(name: Name, data: RData) -> Record {
     Record::from_rdata(name, TTL, data)
 }
 
-/// Who is responsible for the domain: nobody that could be asked elsewhere.
+/// Returns the SOA record of the domain. Its values are placeholders.
 fn authority(domain: &Domain) -> Record {
     let (hour, name) = (3600, || domain.name.clone());
     record(name(), RData::SOA(SOA::new(name(), name(), 1, hour, hour, hour, TTL)))

@@ -1,5 +1,5 @@
-//! ◇ Names of the rest of the world: the packet goes to the host's resolvers as it is, and so does their answer come
-//! back.
+//! Forwards queries for other domains to the host's resolvers. Queries and responses pass through
+//! unchanged.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,12 +10,12 @@ use tokio::net::{TcpStream, UdpSocket};
 
 use super::Transport;
 
-/// How long each resolver may take. Who asks gives up after five seconds, mostly.
+/// Timeout per resolver. Most clients give up after five seconds.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// So many of them are asked, as resolv.conf(5) has it.
+/// Number of resolvers tried, as in resolv.conf(5).
 const RESOLVERS: usize = 3;
 
-/// The first good answer; else the last one.
+/// Returns the first usable response, or else the last one received.
 pub(super) async fn ask(
     resolvers: &[SocketAddr],
     packet: &[u8],
@@ -32,19 +32,20 @@ pub(super) async fn ask(
         match tokio::time::timeout(PATIENCE, asked).await {
             Ok(Ok(answer)) if is_useful(&answer) => return Some(answer),
             Ok(Ok(answer)) => last = Some(answer),
-            Ok(Err(error)) => tracing::debug!(%resolver, %error, "dns: not asked"),
-            Err(_) => tracing::debug!(%resolver, "dns: no answer in time"),
+            Ok(Err(error)) => tracing::debug!(%resolver, %error, "dns: failed to query the upstream resolver"),
+            Err(_) => tracing::debug!(%resolver, "dns: upstream resolver timed out"),
         }
     }
     last
 }
 
-/// Whether another resolver would hardly know better: this one did not fail (2), and does not refuse (4, 5).
+/// Returns whether the response is final: not SERVFAIL (2), NOTIMP (4) or REFUSED (5).
 fn is_useful(answer: &[u8]) -> bool {
     answer.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 4 | 5))
 }
 
-/// Each question has a port of its own that the kernel chooses: with its number that is hard to guess for who would forge an answer.
+/// Uses a new ephemeral port for each query. Together with the query ID, that makes responses hard
+/// to spoof.
 async fn udp(resolver: SocketAddr, packet: &[u8]) -> io::Result<Vec<u8>> {
     let any: IpAddr = match resolver {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -70,13 +71,13 @@ async fn tcp(resolver: SocketAddr, packet: &[u8]) -> io::Result<Vec<u8>> {
     receive(&mut stream).await
 }
 
-/// Sends a packet over a connection: its length goes first.
+/// Sends a length-prefixed message over TCP.
 pub(super) async fn send(stream: &mut TcpStream, packet: &[u8]) -> io::Result<()> {
     let length = u16::try_from(packet.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), packet].concat()).await
 }
 
-/// Receives a packet from a connection.
+/// Receives a length-prefixed message over TCP.
 pub(super) async fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let length = stream.read_u16().await?;
     let mut packet = vec![0; usize::from(length)];

@@ -1,22 +1,23 @@
-//! ◇ Services by name, in DNS: for the tasks of this node, and for the machine itself.
+//! DNS server for services, used by the node's tasks and by the host.
 //!
 //! ```text
-//!  packet ──question ◆──▶ one of our names ──Surroundings──▶ who is there ──answer ◆──▶ packet
-//!                   └───▶ any other name ──forward ◇──▶ the host's resolvers ──▶ packet, as it came
+//!  packet ──parse──▶ service name ──ServiceLookup──▶ instances ──answer──▶ packet
+//!               └──▶ other name ──forward──▶ the host's resolvers ──▶ packet, unchanged
 //! ```
 //!
-//! | name | what it has |
+//! | Name | Records |
 //! |---|---|
-//! | `<service>.<namespace>.service.<domain>` | A, AAAA and SRV of the instances that are well |
-//! | `<service>.service.<domain>` | the same, in the namespace of the task that asks |
-//! | `<hexadecimal>.addr.<domain>` | the address that is written there; SRV records point to such names |
+//! | `<service>.<namespace>.service.<domain>` | A, AAAA and SRV of the healthy instances |
+//! | `<service>.service.<domain>` | the same, in the namespace of the querying task |
+//! | `<hexadecimal>.addr.<domain>` | the encoded address; SRV records point to these names |
 //!
-//! Nobody may keep an answer (its time to live is 0): it is a look into memory, and the next one may be another. A
-//! service without an instance that is well does not exist, so that a resolver goes on with the next domain of its search
-//! list. An instance whose address is itself a name has an SRV record only.
+//! Answers have a TTL of 0, because lookups are served from memory and instances can change at any
+//! time. A service without healthy instances returns NXDOMAIN, so that resolvers continue with
+//! their search list. An instance whose address is a hostname has no address record of its own.
 //!
-//! It listens on loopback, so it is nobody's open resolver. What tasks ask at their gateway is brought there by the rules of
-//! the network room; the client opens it and is its [`Surroundings`].
+//! The server listens only on loopback, so it is not an open resolver. nftables rules redirect the
+//! queries that tasks send to their gateway. The client starts the server and implements
+//! [`ServiceLookup`].
 
 pub mod answer;
 mod forward;
@@ -37,38 +38,39 @@ use server::Responder;
 use stead_sys::tasks::Tasks;
 use tokio::net::{TcpListener, UdpSocket};
 
-/// Where an instance of a service is reached.
+/// Address of a service instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
-    /// An IP address, or the name of a machine.
+    /// IP address or hostname.
     pub address: String,
-    /// Its port.
+    /// Port number.
     pub port: u16,
 }
 
-/// What the answers are made of.
+/// Data source of the DNS server.
 pub trait Surroundings: Debug + Send + Sync {
-    /// The namespace in which who asks from that address looks for services.
+    /// Returns the default namespace for queries from this address.
     fn namespace(&self, asker: IpAddr) -> String;
 
-    /// The instances of a service that are well, its name in any case. `None` when nobody can say at the moment.
+    /// Returns the healthy instances of a service, matching its name case-insensitively. Returns
+    /// `None` if the servers are unreachable.
     fn instances(&self, service: String, namespace: String)
     -> BoxFuture<'_, Option<Vec<Instance>>>;
 
-    /// Who knows all other names, the best first.
+    /// Returns the upstream resolvers for other names, in order of preference.
     fn resolvers(&self) -> Vec<SocketAddr>;
 }
 
-/// How a packet came. It decides how long the answer may be.
+/// Transport of a query, which limits the size of the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
-    /// In one datagram.
+    /// UDP.
     Udp,
-    /// Over a connection.
+    /// TCP.
     Tcp,
 }
 
-/// The sockets, bound.
+/// Bound UDP and TCP sockets.
 #[derive(Debug)]
 pub struct Listener {
     udp: UdpSocket,
@@ -77,19 +79,19 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Binds `port` of loopback for both transports; 0 takes any.
+    /// Binds `port` on loopback for both transports. 0 picks a free port.
     pub async fn bind(port: u16) -> io::Result<Self> {
         let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let address = udp.local_addr()?;
         Ok(Self { udp, tcp: TcpListener::bind(address).await?, port: address.port() })
     }
 
-    /// The port.
+    /// Returns the bound port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Answers until `tasks` stops.
+    /// Serves queries until `tasks` is stopped.
     pub fn serve(self, domain: Domain, around: Arc<dyn Surroundings>, tasks: &Tasks) {
         let responder = Arc::new(Responder { domain, around });
         let stop = tasks.stop_token();

@@ -1,4 +1,4 @@
-//! ◆ What a packet asks.
+//! Parses and classifies DNS queries. Pure: no I/O, clock or randomness.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,7 +6,7 @@ use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCod
 use hickory_proto::rr::{DNSClass, Name};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
-/// The domain below which the names of services are.
+/// The domain suffix of service names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Domain {
     pub(super) name: Name,
@@ -14,7 +14,7 @@ pub struct Domain {
 }
 
 impl Domain {
-    /// A name such as `stead` or `home.arpa`; nothing when it is none.
+    /// Parses a domain such as `stead` or `home.arpa`. Returns `None` if it is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         let is_label = |label: &str| {
             !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
@@ -24,12 +24,12 @@ impl Domain {
         text.split('.').all(is_label).then_some(Self { name, text })
     }
 
-    /// The domains in which a task of `namespace` looks for short names, the best first.
+    /// Returns the search domains for a task in `namespace`, in order of preference.
     pub fn searches(&self, namespace: &str) -> [String; 2] {
         [format!("{namespace}.service.{}", self.text), format!("service.{}", self.text)]
     }
 
-    /// The name that stands for an address.
+    /// Returns the `<hexadecimal>.addr.<domain>` name of an address.
     pub(super) fn name_of(&self, address: IpAddr) -> Option<Name> {
         let digits = match address {
             IpAddr::V4(v4) => format!("{:08x}", v4.to_bits()),
@@ -39,48 +39,48 @@ impl Domain {
     }
 }
 
-/// What is to be done about a packet.
+/// Classification of an incoming packet.
 #[derive(Debug)]
 pub enum Packet {
-    /// Nothing: it is no question. An answer to an answer could go on for ever.
+    /// Not a query, so drop it. Responding to a response could cause a loop.
     Noise,
-    /// It is refused, with this answer.
+    /// Reject it with this response.
     Refused(Message),
-    /// Somebody else knows the name. The answer is for when nobody of them can be asked.
+    /// Forward it upstream. The message is the response if no resolver is reachable.
     Foreign(Message),
-    /// The name is one of ours.
+    /// The name is in the service domain.
     Own(Question),
 }
 
-/// A question about one of our names.
+/// A query for a name in the service domain.
 #[derive(Debug)]
 pub struct Question {
     pub(super) message: Message,
     pub(super) query: Query,
-    /// What the name stands for.
+    /// Meaning of the queried name.
     pub wanted: Wanted,
 }
 
-/// What one of our names stands for.
+/// Meaning of a name in the service domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
-    /// A domain in which there are other names: the whole one, or one of its parts.
+    /// The domain itself, or its `service` or `addr` subdomain.
     Domain,
     /// The instances of a service.
     Service {
-        /// Its name.
+        /// Service name.
         name: String,
-        /// Its namespace, when the question names one.
+        /// Namespace, if the name includes one.
         namespace: Option<String>,
     },
-    /// An address.
+    /// An encoded IP address.
     Address(IpAddr),
-    /// Nothing.
+    /// A name that does not exist.
     Nobody,
 }
 
-/// Reads a packet as far as its name; the rest only when the name is in `domain`, so that what others understand reaches
-/// them, whatever is in it.
+/// Classifies a packet. Only the question section is parsed for names outside `domain`, so that
+/// queries with unknown extensions are still forwarded.
 pub fn read(packet: &[u8], domain: &Domain) -> Packet {
     let mut decoder = BinDecoder::new(packet);
     let Ok(Header { metadata, counts }) = Header::read(&mut decoder) else {

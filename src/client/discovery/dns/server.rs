@@ -1,4 +1,5 @@
-//! ◇ The sockets: packets in, answers out. Whoever waits for somebody else does not keep the others waiting.
+//! UDP and TCP loops of the DNS server. A query that waits for an upstream resolver or a server
+//! does not block other queries.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -16,20 +17,20 @@ use tokio::sync::Semaphore;
 use super::question::{self, Domain, Packet, Wanted};
 use super::{Surroundings, Transport, answer, forward};
 
-/// Questions that wait for somebody else at a time.
+/// Maximum number of UDP queries waiting for an upstream response.
 const WAITING: usize = 1024;
-/// Connections at a time.
+/// Maximum number of concurrent TCP connections.
 const CONNECTIONS: usize = 64;
-/// No asker gets more than one part in so many of these: it takes several to keep the others from their answers.
+/// One client may use at most this fraction of each limit, so that it cannot starve the others.
 const SHARE: usize = 4;
-/// How long a connection may be silent.
+/// Timeout for reading from or writing to a TCP connection.
 const IDLE: Duration = Duration::from_secs(10);
-/// No question is longer.
+/// Maximum size of a UDP query.
 const LONGEST: usize = 4096;
-/// A pause after an error that would come again at once, such as no free file descriptor.
+/// Pause after a socket error that would recur immediately, such as EMFILE.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Who answers.
+/// Resolves queries for both transports.
 #[derive(Debug)]
 pub(super) struct Responder {
     pub(super) domain: Domain,
@@ -37,7 +38,7 @@ pub(super) struct Responder {
 }
 
 impl Responder {
-    /// The answer to a packet, if it deserves one.
+    /// Returns the response to a packet, or `None` to drop it.
     async fn answer(&self, packet: &[u8], from: IpAddr, transport: Transport) -> Option<Vec<u8>> {
         let question = match question::read(packet, &self.domain) {
             Packet::Noise => return None,
@@ -53,7 +54,7 @@ impl Responder {
                 let namespace = namespace.clone().unwrap_or_else(|| self.around.namespace(from));
                 let found = self.around.instances(name.clone(), namespace.clone()).await;
                 let lower = namespace.to_ascii_lowercase();
-                // Some resolvers mix upper and lower case, so that a forger has more to guess.
+                // Some resolvers randomize the case of names against spoofing.
                 if found.as_ref().is_some_and(Vec::is_empty) && lower != namespace {
                     self.around.instances(name.clone(), lower).await
                 } else {
@@ -73,11 +74,11 @@ impl Responder {
     }
 }
 
-/// What each asker has of what all share.
+/// Counts the slots that each client address holds.
 #[derive(Debug, Default)]
 struct Askers(Mutex<HashMap<IpAddr, usize>>);
 
-/// One thing that an asker has, until it is dropped.
+/// One slot, released on drop.
 #[derive(Debug)]
 struct Taken {
     askers: Arc<Askers>,
@@ -89,7 +90,7 @@ impl Askers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One more for `by`, unless it has `most`.
+    /// Acquires a slot, unless the client already holds `limit`.
     fn take(self: &Arc<Self>, by: IpAddr, most: usize) -> Option<Taken> {
         let mut counts = self.lock();
         let count = counts.entry(by).or_default();
@@ -115,11 +116,11 @@ impl Drop for Taken {
 
 type Reply = (Option<Vec<u8>>, SocketAddr);
 
-/// Answers datagrams until `stop`.
+/// Serves UDP queries until stopped.
 pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop) {
     let reply = |(answer, to): Reply| {
         if let Some(answer) = answer {
-            // As on any network, a datagram that cannot be sent at once is lost, and asked for again.
+            // Drop a response that cannot be sent immediately. The client retries.
             drop(socket.try_send_to(&answer, to));
         }
     };
@@ -130,9 +131,9 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // A stream gives up nothing when it is not polled to its end.
+            // Cancel safe: `FuturesUnordered` keeps its pending futures.
             Some(answered) = waiting.next() => reply(answered),
-            // Nor does a socket: the packet is still there the next time.
+            // Cancel safe: an unread datagram stays queued.
             received = socket.recv_from(&mut buffer) => {
                 let Ok((length, from)) = received else {
                     stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.unwrap_or_default();
@@ -142,7 +143,7 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop
                 let mut answering: BoxFuture<'static, Reply> = Box::pin(async move {
                     (responder.answer(&packet, from.ip(), Transport::Udp).await, from)
                 });
-                // Mostly the answer is there already.
+                // Most queries are answered from the cache without waiting.
                 if let Poll::Ready(answered) = futures::poll!(&mut answering) {
                     reply(answered);
                     continue;
@@ -156,14 +157,14 @@ pub(super) async fn udp(responder: Arc<Responder>, socket: UdpSocket, stop: Stop
                         answered
                     }));
                 } else {
-                    tracing::debug!(%from, "dns: too many questions wait");
+                    tracing::debug!(%from, "dns: too many pending queries; dropping one");
                 }
             }
         }
     }
 }
 
-/// Answers over connections until `tasks` stops.
+/// Serves TCP connections until `tasks` is stopped.
 pub(super) async fn tcp(responder: Arc<Responder>, listener: TcpListener, tasks: Tasks) {
     let stop = tasks.stop_token();
     let (places, askers) = (Arc::new(Semaphore::new(CONNECTIONS)), Arc::new(Askers::default()));
@@ -171,7 +172,7 @@ pub(super) async fn tcp(responder: Arc<Responder>, listener: TcpListener, tasks:
         let accepted = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // A permit or connection that was not taken is still there the next time.
+            // Cancel safe: neither a permit nor a connection is lost.
             accepted = async {
                 let place = Arc::clone(&places).acquire_owned().await;
                 (place, listener.accept().await)
@@ -190,7 +191,7 @@ pub(super) async fn tcp(responder: Arc<Responder>, listener: TcpListener, tasks:
     }
 }
 
-/// One question after the other, until who asks has none or is silent for long.
+/// Serves queries one at a time until the client closes the connection or goes idle.
 async fn converse(responder: &Responder, mut stream: TcpStream, from: IpAddr) {
     while let Ok(Ok(packet)) = tokio::time::timeout(IDLE, forward::receive(&mut stream)).await {
         let Some(answer) = responder.answer(&packet, from, Transport::Tcp).await else { return };

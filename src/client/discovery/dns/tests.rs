@@ -1,4 +1,4 @@
-//! Questions over real sockets of loopback, answered from a small world.
+//! Tests the DNS server over loopback sockets, with a fake service lookup.
 
 use std::io::ErrorKind;
 
@@ -9,7 +9,7 @@ use stead_sys::tasks::Stop;
 
 use super::*;
 
-/// A service `web` of the namespace `team`, and one resolver for the rest.
+/// A service `web` in the namespace `team`, and one upstream resolver.
 #[derive(Debug)]
 struct Team {
     web: Option<Vec<Instance>>,
@@ -44,7 +44,7 @@ fn domain() -> Domain {
     Domain::parse("stead").unwrap()
 }
 
-/// A server that ends with this value.
+/// A server that stops when dropped.
 struct Served {
     address: SocketAddr,
     tasks: Tasks,
@@ -56,7 +56,7 @@ impl Served {
     }
 
     async fn of(domain: &str, web: Option<Vec<Instance>>, resolver: Option<SocketAddr>) -> Self {
-        // A port that is free for datagrams may be taken for connections.
+        // A port that is free for UDP may be in use for TCP.
         let listener = loop {
             match Listener::bind(0).await {
                 Err(error) if error.kind() == ErrorKind::AddrInUse => {}
@@ -79,7 +79,7 @@ impl Served {
         answer
     }
 
-    /// The addresses, or why there are none.
+    /// Returns the answer records, or the error code.
     async fn addresses(&self, name: &str, kind: RecordType) -> Result<Vec<String>, ResponseCode> {
         let answer = self.ask(name, kind, Transport::Udp).await;
         if answer.metadata.response_code != ResponseCode::NoError {
@@ -112,7 +112,7 @@ async fn a_service_is_found_in_each_form_of_its_name() {
         assert_eq!(served.addresses(name, RecordType::A).await.unwrap(), ["192.0.2.1"]);
         assert_eq!(served.addresses(name, RecordType::AAAA).await.unwrap(), ["fd00::1"]);
     }
-    // It is there, and has nothing of that kind: who looks for both families must not think it is gone.
+    // An existing name without records of this type must not return NXDOMAIN.
     let none: [&str; 0] = [];
     assert_eq!(served.addresses("web.service.stead.", RecordType::MX).await.unwrap(), none);
     assert_eq!(served.addresses("service.stead.", RecordType::A).await.unwrap(), none);
@@ -161,7 +161,7 @@ async fn when_nobody_can_say_the_answer_is_a_failure_and_not_that_there_is_nothi
 
 #[tokio::test]
 async fn other_names_are_passed_on_as_they_are() {
-    // What is foreign to the one is the other's own.
+    // The first server forwards the second one's domain.
     let other = Served::start(Some(vec![instance("192.0.2.9", 80)]), None).await;
     let served = Served::of("elsewhere", None, Some(other.address)).await;
     for transport in [Transport::Udp, Transport::Tcp] {
@@ -192,20 +192,20 @@ fn an_answer_is_never_answered() {
     let read = question::read(&message.to_vec().unwrap(), &domain());
     assert!(matches!(read, question::Packet::Noise));
     assert!(matches!(question::read(&[0; 5], &domain()), question::Packet::Noise));
-    // It asks nothing. The network room finds out with it whether questions arrive.
+    // A header without a question is rejected. The network crate uses that as a reachability probe.
     assert!(matches!(question::read(&[0; 12], &domain()), question::Packet::Refused(_)));
 }
 
 #[tokio::test]
 async fn a_service_at_a_host_has_the_addresses_of_that() {
-    // Another server of ours plays the one that knows the host.
+    // A second server acts as the upstream resolver for the hostname.
     let host = vec![instance("192.0.2.9", 5432)];
     let world = Served::of("example.com", Some(host), None).await;
     let web = vec![instance("web.team.service.example.com", 5432)];
     let served = Served::start(Some(web.clone()), Some(world.address)).await;
     let found = served.addresses("web.service.stead.", RecordType::A).await.unwrap();
     assert_eq!(found, ["web.team.service.example.com.", "192.0.2.9"]);
-    // Who cannot ask learns the name at least.
+    // Without an upstream resolver, the response has only the CNAME.
     let served = Served::start(Some(web), None).await;
     let found = served.addresses("web.service.stead.", RecordType::AAAA).await.unwrap();
     assert_eq!(found, ["web.team.service.example.com."]);

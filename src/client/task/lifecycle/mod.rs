@@ -1,23 +1,25 @@
-//! ◆ The life of one task on its node.
+//! State machine of one task.
 //!
 //! ```text
-//!          Open            Prepared           Started
-//!  Waiting ───▶ Preparing ─────────▶ Starting ───────▶ Running ◀─────────── taken over after a
-//!     ▲             │ NotPrepared        │ NotStarted     │ │               restart of the agent
-//!     │             ▼                    ▼         Exited │ │ Kill, Restart
-//!     │         ┌──────── verdict of the tracker ◀────────┘ ▼
-//!     │ wait    │                          ▲             Lingering ── shutdown_delay ──▶ Stopping
-//!     │ is over ▼                          └──────────────── Exited ──────────────────────┘ │
-//!  Backoff ◀── Restart                                                 after kill_timeout: ForceKill
-//!     │           │
-//!     └▶ Preparing└── Complete, Fail, Stay ──▶ Dead
+//!           Open            Prepared           Started
+//!   Waiting ───▶ Preparing ─────────▶ Starting ───────▶ Running ◀─────────── reattached after an
+//!      ▲             │ NotPrepared        │ NotStarted     │ │               agent restart
+//!      │             ▼                    ▼         Exited │ │ Kill, Restart
+//!      │         ┌──────────── restart policy ◀────────────┘ ▼
+//!      │ delay   │                          ▲             Delaying ─── shutdown_delay ──▶ Stopping
+//!      │ is over ▼                          └──────────────── Exited ──────────────────────┘ │
+//!   Backoff ◀── Restart                                                 after kill_timeout: ForceKill
+//!      │           │
+//!      └▶ Preparing└── Complete, Fail, Stay ──▶ Dead
 //!
-//!  Waiting ── Fail ──▶ Dead      Running ── Lost ──▶ Preparing      (neither counts as a failure of the task)
-//!  any ── StartOver (the whole group again) ──▶ … stopped if it runs … ──▶ Waiting
+//!   Waiting ── Fail ──▶ Dead      Running ── Lost ──▶ Preparing      (neither uses a restart attempt)
+//!   any ── StartOver (group restart) ──▶ … stopped if running … ──▶ Waiting
 //! ```
 //!
-//! A kill is remembered in every state and wins over whatever else would follow. While the driver is starting
-//! a task nothing can be killed yet; the kill follows the start.
+//! A kill is recorded in every state and overrides any other outcome. A task that the driver is
+//! still starting cannot be killed, so the kill follows the start.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use serde::{Deserialize, Serialize};
 use stead_model::allocation::TaskPhase;
@@ -27,29 +29,28 @@ use stead_model::{Nanos, Steady};
 use super::event::{Exit, Happening};
 use super::restart::{Ending, OnSuccess, Tracker, Verdict};
 
-/// What the job says about the end of the task.
+/// Restart and kill settings of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Terms {
-    /// When it is started again.
+    /// The task's `restart` block.
     pub policy: RestartPolicy,
-    /// Whether success ends it.
+    /// Handling of a successful exit.
     pub on_success: OnSuccess,
-    /// How long it has between the kill signal and SIGKILL, already capped by the node.
+    /// Time between the kill signal and SIGKILL, already capped by the node's `max_kill_timeout`.
     pub kill_timeout: Nanos,
-    /// The wait before the kill signal.
+    /// Delay before the kill signal.
     pub shutdown_delay: Nanos,
 }
 
-/// A point in time, with a random number for what must not happen in step on many nodes.
+/// The current time, and a random number for jitter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moment {
-    /// Of a clock that nobody sets.
+    /// Monotonic time.
     pub time: Steady,
-    /// Fresh for each step.
+    /// New for each step.
     pub random: u64,
 }
 
-/// Where the task stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
     Waiting,
@@ -62,105 +63,106 @@ enum State {
     Dead { failed: bool },
 }
 
-/// Why a running task is being stopped, when it is.
+/// Reason why a running task is being stopped. The variant names are part of the journal format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
-    /// It ends by itself.
+    /// It is not being stopped.
     #[default]
     None,
-    /// It is started again afterwards; a restart that was not asked for by a person counts as failure.
+    /// It restarts afterwards. The exit reason determines whether this uses a restart attempt.
     Again(Ending),
-    /// It waits for its turn again afterwards.
+    /// The whole group restarts, so it returns to waiting.
     Over,
-    /// It stays dead.
+    /// It is being killed permanently.
     ForGood,
-    /// An earlier agent was ending it for good. Whoever wants that says so again, unless it has ended before.
+    /// The previous agent was killing it permanently. The allocation runner repeats the kill if it
+    /// still applies.
     Inherited,
 }
 
-/// What can happen.
+/// Input of [`Lifecycle::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// Its turn in the group has come.
+    /// The group's lifecycle allows the task to start.
     Open,
-    /// All is ready for the driver.
+    /// Preparation succeeded.
     Prepared,
-    /// A preparation failed; `hopeless` when it always will.
+    /// Preparation failed.
     NotPrepared {
-        /// What went wrong.
+        /// Task event that describes the failure.
         told: Happening,
-        /// Whether trying again is useless.
+        /// Whether the error is permanent.
         hopeless: bool,
     },
-    /// The driver runs it.
+    /// The driver started the task.
     Started,
-    /// The driver could not run it.
+    /// The driver failed to start the task.
     NotStarted {
-        /// For people.
+        /// Human-readable error.
         reason: String,
-        /// Whether trying again is useless.
+        /// Whether the error is permanent.
         hopeless: bool,
     },
-    /// Its process ended.
+    /// The process exited.
     Exited(Exit),
-    /// It is gone, and how it ended nobody knows: the machine was restarted, or worse.
+    /// The process is gone and its exit status is unknown, for example after a reboot.
     Lost(String),
-    /// It will never be started: what it needs cannot be made.
+    /// The allocation's setup failed, so the task will never start.
     Fail(String),
-    /// Stop it for good.
+    /// Stop the task permanently.
     Kill {
-        /// What is told first, beside the killing itself.
+        /// Task event to record before the `Killing` event.
         because: Option<Happening>,
-        /// Whether it is given its shutdown delay.
+        /// Whether its `shutdown_delay` applies.
         delay: Delay,
     },
-    /// Stop it and start it again, counted as the ending says.
+    /// Stop the task and start it again.
     Restart {
-        /// For people.
+        /// Human-readable reason.
         reason: String,
-        /// [`Ending::Asked`] or [`Ending::Unhealthy`].
+        /// Exit reason to apply the restart policy with.
         counted_as: Ending,
     },
-    /// The whole group starts over: stop it, and wait for its turn.
+    /// The whole group restarts. Stop the task and wait to be released again.
     StartOver {
-        /// For people.
+        /// Human-readable reason.
         reason: String,
     },
-    /// A time that was asked for has come.
+    /// The timer fired.
     Tick,
 }
 
-/// Whether a killed task is given its shutdown delay.
+/// Whether a killed task gets its `shutdown_delay`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Delay {
-    /// It is.
+    /// Wait for the delay.
     Observe,
-    /// It is not.
+    /// Signal the task immediately.
     Skip,
 }
 
-/// What is to be done.
+/// Output of [`Lifecycle::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Make everything ready; answered by `Prepared` or `NotPrepared`.
+    /// Prepare the task, then send `Prepared` or `NotPrepared`.
     Prepare,
-    /// Give up the preparation that goes on; not answered.
+    /// Cancel the preparation in progress. No event follows.
     Abandon,
-    /// Start it; answered by `Started` or `NotStarted`, and after `Started` once by `Exited`.
+    /// Start the task, then send `Started` or `NotStarted`. One `Exited` follows each `Started`.
     Start,
     /// Send the kill signal.
     Signal,
-    /// Send SIGKILL to all of it.
+    /// Send SIGKILL to all its processes.
     ForceKill,
-    /// Record this.
+    /// Record a task event.
     Tell(Happening),
-    /// It was started again: count it.
+    /// Increment the task's restart count.
     CountRestart,
-    /// Send `Tick` at this time. A later one replaces it.
+    /// Send `Tick` at this time, replacing any earlier timer.
     WakeAt(Steady),
 }
 
-/// A task's life: state, what is wanted, and its restarts.
+/// Lifecycle state and restart history of one task.
 #[derive(Debug, Clone)]
 pub struct Lifecycle {
     state: State,
@@ -168,15 +170,16 @@ pub struct Lifecycle {
     terms: Terms,
     tracker: Tracker,
     rounds: u64,
-    /// When an earlier agent sent the kill signal. Many programs give up at once when they get a second one.
+    /// Time when the previous agent sent the kill signal. It is not repeated, because many programs
+    /// abort their graceful shutdown on a second signal.
     asked: Option<Steady>,
 }
 
-/// How often a process that survives SIGKILL (it hangs in the kernel) is sent another.
+/// Interval between SIGKILLs for a process that is stuck in the kernel.
 const FORCE_AGAIN: Nanos = Nanos::from_secs(5);
 
 impl Lifecycle {
-    /// A task that waits for its turn.
+    /// Creates a task that waits to be released.
     pub fn new(terms: Terms, tracker: Tracker) -> Self {
         Self::at(State::Waiting, terms, tracker)
     }
@@ -185,9 +188,11 @@ impl Lifecycle {
         Self { state, purpose: Purpose::None, terms, tracker, rounds: 0, asked: None }
     }
 
-    /// A task that was running when the agent stopped, and that the driver has found again. The driver tells
-    /// its end, also if it came meanwhile. `purpose` is why it was being stopped, and `asked` when it got its signal;
-    /// [`Self::resume`] goes on with that.
+    /// Creates a task that was running under the previous agent and has been reattached. The driver
+    /// reports its exit, even if that has already happened.
+    ///
+    /// `stop_reason` and `signaled_at` describe a stop that was in progress, which [`Self::resume`]
+    /// continues.
     pub fn taken_over(
         terms: Terms,
         tracker: Tracker,
@@ -198,49 +203,49 @@ impl Lifecycle {
         Self { purpose, asked, ..Self::at(State::Running, terms, tracker) }
     }
 
-    /// Asks a task that was taken over to stop once more, if it was to be started again: the agent that asked may have ended
-    /// before the signal was sent.
+    /// Continues a restart that the previous agent began. That agent may have exited before it sent
+    /// the signal.
     pub fn resume(&mut self, now: Moment) -> Vec<Action> {
         let is_asked = matches!(self.purpose, Purpose::Again(_) | Purpose::Over);
         if self.state == State::Running && is_asked { self.send_signal(now) } else { Vec::new() }
     }
 
-    /// Why it is being stopped, when it is.
+    /// Returns the reason for the stop in progress.
     pub fn purpose(&self) -> Purpose {
         self.purpose
     }
 
-    /// A task that had ended when the agent stopped.
+    /// Creates a task that was already dead under the previous agent.
     pub fn ended(terms: Terms, tracker: Tracker, failed: bool) -> Self {
         Self::at(State::Dead { failed }, terms, tracker)
     }
 
-    /// The restarts so far.
+    /// Returns the restart history.
     pub fn tracker(&self) -> &Tracker {
         &self.tracker
     }
 
-    /// How often the group was told to start over.
+    /// Returns the number of group restarts that the task has processed.
     pub fn rounds(&self) -> u64 {
         self.rounds
     }
 
-    /// Whether it waits for its turn.
+    /// Returns whether the task is waiting to be released.
     pub fn is_waiting(&self) -> bool {
         self.state == State::Waiting
     }
 
-    /// How long it has between the kill signal and SIGKILL.
+    /// Returns the time between the kill signal and SIGKILL.
     pub fn kill_timeout(&self) -> Nanos {
         self.terms.kill_timeout
     }
 
-    /// New terms, from an update in place.
+    /// Applies the settings of an in-place update.
     pub fn set_terms(&mut self, terms: Terms) {
         self.terms = terms;
     }
 
-    /// Nomad's word for where it stands.
+    /// Returns Nomad's task state.
     pub fn phase(&self) -> TaskPhase {
         match self.state {
             State::Waiting | State::Preparing | State::Starting | State::Backoff { .. } => {
@@ -251,23 +256,23 @@ impl Lifecycle {
         }
     }
 
-    /// Whether it is over and failed.
+    /// Returns whether the task is dead and failed.
     pub fn has_failed(&self) -> bool {
         self.state == State::Dead { failed: true }
     }
 
-    /// Whether a signal, a restart or an exec session makes sense.
+    /// Returns whether the task accepts signals, restarts and exec sessions.
     pub fn is_running(&self) -> bool {
         self.state == State::Running
     }
 
-    /// Whether it was told to end for good, and is about to.
+    /// Returns whether a permanent kill is in progress.
     pub fn is_ending(&self) -> bool {
         self.purpose == Purpose::ForGood
             && matches!(self.state, State::Starting | State::Stopping { .. })
     }
 
-    /// What follows from `event`.
+    /// Applies `event` and returns the actions to perform.
     pub fn step(&mut self, event: Event, now: Moment) -> Vec<Action> {
         match event {
             Event::Open => self.open(),
@@ -356,14 +361,14 @@ impl Lifecycle {
         actions
     }
 
-    /// Not the task's fault, so nothing is counted.
+    /// Handles a lost task. This is not the task's fault, so it uses no restart attempt.
     fn lost(&mut self, reason: String, now: Moment) -> Vec<Action> {
         if self.phase() != TaskPhase::Running {
             return Vec::new();
         }
         let mut actions = vec![Action::Tell(Happening::FailedRestore(reason))];
         match self.purpose {
-            // It was being stopped, and that is done.
+            // The stop in progress is now complete.
             Purpose::ForGood | Purpose::Inherited | Purpose::Over => {
                 actions.extend(self.follow(Ending::Asked, now));
             }
@@ -390,7 +395,7 @@ impl Lifecycle {
         abandons.into_iter().chain([Action::Tell(told)]).collect()
     }
 
-    /// What follows when nothing of the task runs any more.
+    /// Decides the next state once no process of the task is running.
     fn follow(&mut self, ending: Ending, now: Moment) -> Vec<Action> {
         match std::mem::replace(&mut self.purpose, Purpose::None) {
             Purpose::ForGood | Purpose::Inherited => {
@@ -430,7 +435,7 @@ impl Lifecycle {
 
     fn kill(&mut self, because: Option<Happening>, delay: Delay, now: Moment) -> Vec<Action> {
         if self.purpose == Purpose::ForGood {
-            // Whoever was patient may have become impatient.
+            // A second kill may skip the remaining shutdown delay.
             let lingers = matches!(self.state, State::Lingering { .. });
             return if lingers && delay == Delay::Skip {
                 self.send_signal(now)

@@ -157,7 +157,7 @@ fn a_task_that_starts_over_waits_for_its_turn_whatever_it_was_doing() {
     dead.step(exit(0), at(2));
     dead.step(over(), at(2));
     assert!(dead.is_waiting());
-    // Its group waits for it, however little is known of its end.
+    // The group waits for the task even if its exit status is unknown.
     let mut lost = started(terms(0));
     lost.step(over(), at(2));
     let actions = lost.step(Event::Lost("its shims keep dying".to_owned()), at(2));
@@ -191,7 +191,7 @@ fn a_restart_that_an_agent_did_not_live_to_see_is_no_failure() {
 fn a_task_that_ended_as_it_was_told_to_while_no_agent_ran_has_not_failed() {
     let found = || {
         let mut life = Lifecycle::taken_over(terms(3), Tracker::default(), Purpose::ForGood, None);
-        assert!(life.resume(at(1)).is_empty(), "whoever wants it dead says so");
+        assert!(life.resume(at(1)).is_empty(), "the allocation runner repeats the kill");
         life
     };
     for end in [exit(143), Event::Lost("the machine was restarted".to_owned())] {
@@ -203,7 +203,7 @@ fn a_task_that_ended_as_it_was_told_to_while_no_agent_ran_has_not_failed() {
     let mut life = found();
     life.step(Event::StartOver { reason: String::new() }, at(2));
     life.step(exit(143), at(3));
-    assert!(life.is_waiting(), "somebody wants it again");
+    assert!(life.is_waiting(), "a group restart revives it");
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn any_event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    /// Whatever happens in whatever order: a killed task is never started again and never counts as failed.
+    /// After a kill, no sequence of events starts the task again or marks it as failed.
     #[test]
     fn nothing_starts_after_a_kill(
         before in proptest::collection::vec(any_event(), 0..20),
@@ -257,7 +257,7 @@ proptest! {
         prop_assert!(life.has_failed() == failed_before);
     }
 
-    /// A task that was told to stop ends, however it ignores signals, as soon as its process does.
+    /// Every kill signal sets a timer, so a task that ignores the signal is force-killed.
     #[test]
     fn a_stopping_task_always_asks_to_be_woken(events in proptest::collection::vec(any_event(), 0..30)) {
         let mut life = Lifecycle::new(terms(2), Tracker::default());

@@ -23,7 +23,7 @@ fn an_image_is_all_it_needs() {
     let need = plan.image.unwrap();
     assert_eq!(need.reference, "redis:7");
     assert_eq!((need.auth, need.force_pull), (None, false));
-    assert_eq!(refusal(&json!({})), "driver `docker`: config needs `image`");
+    assert_eq!(refusal(&json!({})), "driver `docker`: missing required config key `image`");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn what_opens_the_host_needs_the_owners_consent() {
         json!({"image": "a", "pid_mode": "host"}),
         json!({"image": "a", "security_opt": ["seccomp=unconfined"]}),
     ] {
-        assert!(refusal(&config).contains("its owner may set `allow_privileged`"));
+        assert!(refusal(&config).contains("hint: set `allow_privileged`"));
         let settings = Settings { allow_privileged: true, ..Settings::default() };
         assert!(plan_with(&config, &settings).is_ok());
     }
@@ -77,10 +77,10 @@ fn words_of_docker_are_understood() {
     let plan = container(&json!({
         "image": "a", "entrypoint": [""], "extra_hosts": ["host.docker.internal:host-gateway"]
     }));
-    assert_eq!(plan.entrypoint, Some(Vec::new()), "the image's is taken away");
+    assert_eq!(plan.entrypoint, Some(Vec::new()), "the image's entrypoint is cleared");
     assert_eq!(plan.extra_hosts[0].1, "host-gateway");
     let shared = refusal(&json!({"image": "a", "volumes": ["local:/x:rshared"]}));
-    assert!(shared.contains("let the container follow with `rslave`"), "{shared}");
+    assert!(shared.contains("use `rslave` to propagate it into the container"), "{shared}");
 }
 
 #[test]
@@ -88,9 +88,10 @@ fn an_unsupported_key_says_what_to_do_instead() {
     let text = refusal(&json!({"image": "a", "volume_driver": "x"}));
     assert_eq!(
         text,
-        "driver `docker`: config key `volume_driver` is not supported: there are no Docker volumes; mount a path of the host"
+        "driver `docker`: config key `volume_driver` is not supported: Docker volumes are not \
+         available; mount a host path instead"
     );
-    assert!(refusal(&json!({"image": "a", "imagee": "b"})).contains("config has no key `imagee`"));
+    assert!(refusal(&json!({"image": "a", "imagee": "b"})).contains("unknown config key `imagee`"));
 }
 
 #[test]
@@ -104,6 +105,6 @@ fn hostile_values_are_refused() {
         json!({"image": "a", "command": "a\u{0}b"}),
         json!({"image": "a", "runtime": "nvidia"}),
     ] {
-        assert!(refusal(&config).contains("config key"), "{config}");
+        assert!(refusal(&config).contains("driver `docker`: config key"), "{config}");
     }
 }

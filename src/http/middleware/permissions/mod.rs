@@ -1,8 +1,10 @@
-//! ◆ (table) What each route asks of whoever uses it.
+//! The ACL requirement of each route.
 //!
-//! This is the one place that says so. A route that does not stand here is for management tokens only, so a new one that
-//! is forgotten is refused to everybody else. A handler sees of the state what its [`Query`] lets it see, and that of a
-//! request which was not checked sees nothing.
+//! A route that is not listed requires a management token, so a forgotten route is denied by
+//! default. Handlers filter rows by the principal in their `Query`, which has no permissions until
+//! the request is authorized.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use Capability::{
     AllocExec, AllocLifecycle, AllocNodeExec, CancelDeployment, DeleteServiceRegistration,
@@ -24,72 +26,71 @@ use crate::body;
 use crate::query::Query;
 use crate::v1::{jobs, variables};
 
-/// Whose namespace it is about.
+/// The source of the namespace that a capability is checked in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Of {
-    /// The one that the request names.
+    /// The `namespace` query parameter.
     Request,
-    /// That of the job in its body.
+    /// The job in the request body.
     Job,
-    /// That of the allocation in its path.
+    /// The allocation in the path.
     Alloc,
-    /// That of the evaluation in its path.
+    /// The evaluation in the path.
     Eval,
-    /// That of the deployment in its path.
+    /// The deployment in the path.
     Deployment,
-    /// That of the job of the policy in its path.
+    /// The job of the scaling policy in the path.
     ScalingPolicy,
 }
 
-/// What a route asks of whoever uses it.
+/// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Nothing: it tells no secret.
+    /// None: the response is public.
     Open,
-    /// Nothing, but everybody gets only what is theirs to see.
+    /// None, but the handler returns only the data that the caller may see.
     Filtered,
     /// A management token.
     Management,
-    /// Any one of these capabilities.
+    /// Any one of these namespace capabilities.
     Any(Of, &'static [Capability]),
-    /// To run a command in a task.
+    /// `alloc-exec`, and also `alloc-node-exec` for a task without isolation.
     Exec,
-    /// To stop a job or to remove it.
+    /// Permission to stop a job, or to purge it with `?purge`.
     Deregister,
-    /// To see services.
+    /// Permission to read services.
     Services,
-    /// Something with the variable in its path.
+    /// A capability on the variable in the path.
     Variable(VariableCapability),
-    /// Anything at all in the namespace in its path.
+    /// Any capability in the namespace in the path.
     Anything,
-    /// Something with the node pool that it names.
+    /// A capability on the node pool in the path or body.
     NodePool(NodePoolCapability),
-    /// Something with nodes.
+    /// A `node` policy level.
     Node(Level),
-    /// Something with agents.
+    /// An `agent` policy level.
     Agent(Level),
-    /// Something with the servers' settings.
+    /// An `operator` policy level.
     Operator(Level),
-    /// Something with the servers.
+    /// An `operator` capability.
     Servers(OperatorCapability),
-    /// Something with CSI plugins.
+    /// A `plugin` policy level.
     Plugin(Level),
 }
 
-/// Makes the first token, for which nobody can have one: of root nothing is asked.
+/// Path that creates the first token. No token exists yet, so local root is exempt.
 pub(crate) const BOOTSTRAP: &str = "acl/bootstrap";
 
-/// GET.
 const READ: &[Method] = &[Method::GET];
-/// Nomad: PUT and POST are the same.
+/// As in Nomad, PUT and POST are equivalent.
 const WRITE: &[Method] = &[Method::PUT, Method::POST];
 const DELETE: &[Method] = &[Method::DELETE];
 const ANY: &[Method] = &[Method::GET, Method::PUT, Method::POST, Method::DELETE];
 
 type Route = (&'static [Method], &'static str, Need);
 
-/// Methods, path and need. A `*` stands for one part of a path; behind `job/` for an ID with all its slashes, and what is
-/// asked of it has the name that `jobs` gives it. `**` stands for all that follows.
+/// Methods, path pattern and requirement. `*` matches one path segment, or after `job/` a job ID
+/// with its slashes. `**` matches the rest of the path.
 pub(crate) const TABLE: &[Route] = &[
     (READ, "jobs", Need::Any(Request, &[ListJobs])),
     (WRITE, "jobs", Need::Any(Job, &[SubmitJob, RegisterJob])),
@@ -196,7 +197,7 @@ pub(crate) const TABLE: &[Route] = &[
     (DELETE, "client/images", Need::Node(Level::Write)),
     (WRITE, "client/images/pull", Need::Node(Level::Write)),
     (WRITE, "client/images/gc", Need::Node(Level::Write)),
-    // It may name a file of the node, which the agent reads as root.
+    // The request can name a file on the node, which the agent reads as root.
     (WRITE, "client/images/load", Need::Management),
     (READ, "regions", Need::Open),
     (READ, "status/leader", Need::Open),
@@ -259,25 +260,22 @@ pub(crate) const TABLE: &[Route] = &[
     (WRITE, "system/reconcile/summaries", Need::Management),
 ];
 
-/// A request, as far as rights depend on it.
+/// The parts of a request that authorization depends on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asked<'a> {
-    /// Its method.
     pub(crate) method: &'a Method,
-    /// What follows `/v1/`.
+    /// The path after `/v1/`.
     pub(crate) path: &'a str,
-    /// Its parameters.
     pub(crate) query: &'a Query,
-    /// Its body.
     pub(crate) sent: &'a Bytes,
 }
 
-/// What lets somebody see a row of an answer, by its namespace.
+/// The permission needed to see a row of a response, given the row's namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// Any one of these.
+    /// Any one of these capabilities.
     With(&'static [Capability]),
-    /// What lets one see services.
+    /// Permission to read services.
     Services,
 }
 
@@ -288,7 +286,7 @@ impl Default for Seen {
 }
 
 impl Seen {
-    /// The right to see what is in `namespace`.
+    /// Returns the permission needed to see rows in `namespace`.
     pub(crate) fn right(self, namespace: &str) -> Right<'_> {
         match self {
             Self::With(any) => Right::In(namespace, any),
@@ -297,7 +295,7 @@ impl Seen {
     }
 }
 
-/// What a request needs, and what stands for the first `*` of its route.
+/// Returns the requirement of a request, and the value of the first `*` in its route.
 pub(crate) fn need<'a>(method: &Method, path: &'a str) -> (Need, &'a str) {
     let of_job = path.strip_prefix("job/").map(|rest| match jobs::split(rest) {
         (_, "", _) => "job/*".to_owned(),
@@ -312,7 +310,7 @@ pub(crate) fn need<'a>(method: &Method, path: &'a str) -> (Need, &'a str) {
     found.next().unwrap_or((Need::Management, ""))
 }
 
-/// What stands for the first `*`, if the path is of that pattern.
+/// Matches `path` against `pattern` and returns the value of the first `*`.
 fn fits<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
     let (mut parts, mut name) = (path.split('/'), None);
     for wanted in pattern.split('/') {
@@ -328,7 +326,7 @@ fn fits<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
     parts.next().is_none().then(|| name.unwrap_or_default())
 }
 
-/// Whether a request may be made, and what of its answer may be seen.
+/// Authorizes a request and returns the filter for the rows of its response.
 pub(crate) fn check(access: &Access, state: &State, asked: &Asked<'_>) -> Result<Seen, Denied> {
     let (need, name) = need(asked.method, asked.path);
     let query = asked.query;
@@ -338,7 +336,7 @@ pub(crate) fn check(access: &Access, state: &State, asked: &Asked<'_>) -> Result
         Need::Management => access.check(Right::Management),
         Need::Any(of, any) => {
             let namespace = namespace(of, name, state, asked);
-            // Only lists are ever asked of all namespaces; what somebody may not see is left out.
+            // Only lists accept the wildcard namespace. Their rows are filtered afterwards.
             let reads = *asked.method == Method::GET || asked.path == "jobs/statuses";
             let is_list = of == Request && namespace == "*" && reads;
             let right = if is_list { Right::Somewhere(any) } else { Right::In(&namespace, any) };
@@ -384,14 +382,14 @@ pub(crate) fn check(access: &Access, state: &State, asked: &Asked<'_>) -> Result
     .map(|()| Seen::default())
 }
 
-/// The name of what is sent.
+/// The `Name` field of a request body.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Named {
     name: String,
 }
 
-/// A request with a job, as far as its namespace depends on it.
+/// The namespace fields of a request body that contains a job.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct WithJob {
@@ -399,14 +397,15 @@ struct WithJob {
     job: Option<OfNamespace>,
 }
 
-/// A job, as far as its namespace depends on it.
+/// The namespace field of a job.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct OfNamespace {
     namespace: Option<String>,
 }
 
-/// The namespace that a request is about. What is not there is looked for in the one that the request names.
+/// Returns the namespace of the request's target. Falls back to the query parameter if the target
+/// does not exist.
 fn namespace(of: Of, name: &str, state: &State, asked: &Asked<'_>) -> String {
     let found = match of {
         Request => None,
@@ -421,18 +420,19 @@ fn namespace(of: Of, name: &str, state: &State, asked: &Asked<'_>) -> String {
     found.unwrap_or_else(|| asked.query.namespace().to_owned())
 }
 
-/// Nomad: the request's parameter wins, then what its body says, then the job itself.
+/// Uses Nomad's precedence: the query parameter, then the request body, then the job.
 fn namespace_of_job(asked: &Asked<'_>) -> String {
     let WithJob { namespace, job } = body::decode_or_default(asked.sent).unwrap_or_default();
     let given = asked.query.given("namespace").map(str::to_owned);
-    // Only a registration reads the namespace of its body.
+    // A plan request has no namespace field of its own.
     let of_body = namespace.filter(|_| !asked.path.ends_with("/plan"));
     let job = job.and_then(|job| job.namespace);
     let mut said = [given, of_body, job].into_iter().flatten();
     said.find(|name| !name.is_empty()).unwrap_or_else(|| "default".to_owned())
 }
 
-/// Whether what runs in a task cannot reach the node: then a command in it cannot either.
+/// Returns whether the selected tasks are isolated from the node, so that a command run in them is
+/// too.
 fn is_isolated(state: &State, alloc: &str, task: &str) -> bool {
     let alloc = state.alloc(&alloc.into());
     let Some(group) = alloc.and_then(|alloc| alloc.group()) else { return true };

@@ -1,4 +1,4 @@
-//! Every route beside everything that a policy can allow.
+//! Checks every route against every grant that a policy can contain.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ fn access(said: &serde_json::Value) -> Access {
     Access::Limited { policies: vec![Arc::new(policy)], own: None }
 }
 
-/// Each thing that a policy can allow, alone.
+/// Returns one ACL for each single grant.
 fn grants() -> Vec<(String, Access)> {
     let capabilities = Capability::ALL.iter().map(|one| one.word());
     let in_namespace = capabilities.map(|word| {
@@ -52,9 +52,9 @@ fn allowed(access: &Access, state: &State, method: &Method, target: &str, sent: 
     check(access, state, &Asked { method, path, query: &query, sent: &sent }).is_ok()
 }
 
-/// What the request of a route looks like.
+/// Returns an example path for a route pattern.
 fn target(pattern: &str) -> String {
-    // How `jobs` calls what stands in two parts.
+    // Expand the short names of two-segment job actions.
     let pattern = pattern
         .replace("*/tag", "*/versions/v/tag")
         .replace("*/force", "*/periodic/force")
@@ -82,7 +82,7 @@ fn every_route_is_opened_by_what_the_matrix_says() {
         format!("{} {pattern}: {by}\n", methods.join("|"))
     };
     let matrix: String = TABLE.iter().map(row).collect();
-    assert!(matrix == include_str!("matrix.txt"), "matrix.txt is to be:\n{matrix}");
+    assert!(matrix == include_str!("matrix.txt"), "matrix.txt should be:\n{matrix}");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn the_namespace_is_that_of_the_thing_and_not_what_somebody_says() {
     for target in ["allocation/a", "client/fs/cat/a?namespace=default", "client/fs/logs/a"] {
         assert!(!get(&here, target) && get(&there, target), "{target}");
     }
-    // A command beside a task that is not locked in could do what it likes with the node.
+    // A command in a task without isolation has full access to the node.
     let exec = "client/allocation/a/exec?task=t";
     assert!(!get(&here, exec) && !get(&there, exec) && get(&node, exec));
     for (method, target, sent) in [

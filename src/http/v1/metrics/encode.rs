@@ -1,6 +1,8 @@
-//! ◆ Numbers as Nomad's JSON, and as the text that Prometheus reads.
+//! Encodes metrics as Nomad's JSON or in the Prometheus text format.
 //!
-//! The text: <https://prometheus.io/docs/instrumenting/exposition_formats/>.
+//! See <https://prometheus.io/docs/instrumenting/exposition_formats/>.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -8,7 +10,7 @@ use serde_json::{Value, json};
 use stead_model::Timestamp;
 use stead_model::gauge::Gauge;
 
-/// Numbers that only ever grow while the agent, or the task they are about, runs.
+/// Metrics that only increase during the life of the agent or task.
 const COUNTERS: [&str; 5] = [
     "nomad.client.allocs.cpu.throttled_periods",
     "nomad.client.allocs.restart",
@@ -17,7 +19,8 @@ const COUNTERS: [&str; 5] = [
     "process.cpu_seconds_total",
 ];
 
-/// Nomad: all numbers by kind. Whoever asks gets them as they are, so there are no sums of an interval.
+/// Encodes Nomad's JSON summary. All values are current readings, so they are listed as gauges and
+/// the interval aggregates are empty.
 pub(super) fn json(gauges: &[Gauge], now: Timestamp) -> Value {
     let second = 1_000_000_000;
     let time = Timestamp(now.0 - now.0.rem_euclid(second)).rfc3339();
@@ -33,7 +36,7 @@ pub(super) fn json(gauges: &[Gauge], now: Timestamp) -> Value {
     })
 }
 
-/// Of `gauges` by name.
+/// Encodes the Prometheus text format. `gauges` must be sorted by name.
 pub(super) fn prometheus(gauges: &[Gauge]) -> String {
     let mut text = String::new();
     let mut last = "";

@@ -1,5 +1,7 @@
-//! ◇ `/v1/metrics`: what this agent counts of itself, its servers and its node, at the moment somebody asks. Each agent
-//! answers for itself; what all servers know is told by the one that leads, so that nobody counts it three times.
+//! `/v1/metrics`: metrics of this agent's process, server and node, collected per request.
+//!
+//! Each agent reports its own metrics. Only the leader reports cluster-wide metrics, so that they
+//! are not counted once per server.
 
 mod encode;
 mod process;
@@ -19,7 +21,7 @@ use crate::error::HttpError;
 use crate::query::Query;
 use crate::response::{self, Answer};
 
-/// `GET /v1/metrics`, as JSON or with `?format=prometheus` as Prometheus reads it.
+/// `GET /v1/metrics`, as JSON or, with `?format=prometheus`, in the Prometheus text format.
 pub(crate) async fn route(cx: &Context, method: &Method, query: &Query) -> Answer {
     if *method != Method::GET {
         return Err(HttpError::method());

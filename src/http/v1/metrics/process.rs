@@ -1,9 +1,10 @@
-//! ◇ What the agent's own process uses, under the names that Prometheus' libraries give it.
+//! Resource usage of the agent process, under the names that Prometheus client libraries use.
 
 use stead_model::gauge::{Gauge, Labels};
 use stead_sys::open_files::OpenFiles;
 
-/// Clock ticks of `proc_pid_stat(5)` in a second, the same on every Linux that people run.
+/// `USER_HZ`, the unit of CPU times in `proc_pid_stat(5)`. It is 100 on all supported
+/// architectures.
 const TICKS: f64 = 100.0;
 
 pub(super) fn gauges() -> Vec<Gauge> {
@@ -29,7 +30,8 @@ pub(super) fn gauges() -> Vec<Gauge> {
     .into()
 }
 
-/// ◆ Processor time in user mode and in the kernel. The name of the process, in brackets, may hold anything.
+/// Returns user plus system CPU time from `/proc/<pid>/stat`. The parenthesized process name may
+/// contain any character.
 fn seconds(stat: &str) -> f64 {
     let after = stat.rsplit_once(") ").map_or("", |(_, after)| after);
     let ticks = after.split(' ').skip(11).take(2).filter_map(|field| field.parse::<f64>().ok());
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(clippy::float_cmp, reason = "these numbers are exact")]
+    #[expect(clippy::float_cmp, reason = "the expected values are exact")]
     fn the_processor_time_is_found_behind_any_name() {
         assert_eq!(seconds("7 (a) b) S 1 7 7 0 -1 4 5 0 0 0 150 50 0 0 20 0"), 2.0);
         assert_eq!(seconds(""), 0.0);

@@ -1,4 +1,5 @@
-//! ◆ What the servers count: their log, their queues, jobs and nodes.
+//! Server metrics: the Raft log, evaluation queues, jobs and nodes.
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,6 @@ fn plain<const N: usize>(numbers: [(&'static str, f64); N]) -> Vec<Gauge> {
     numbers.map(|(name, value)| Gauge::new(name, &Labels::new(), value)).into()
 }
 
-/// Of a server's own log.
 pub(super) fn of_log(stats: &RaftStats, silence: Duration) -> Vec<Gauge> {
     plain([
         ("nomad.raft.apply", float(stats.entries)),
@@ -23,7 +23,6 @@ pub(super) fn of_log(stats: &RaftStats, silence: Duration) -> Vec<Gauge> {
     ])
 }
 
-/// Whether all servers are well, and how many of them the cluster can lose.
 pub(super) fn of_quorum(is_healthy: bool, tolerance: usize) -> Vec<Gauge> {
     let tolerance = u32::try_from(tolerance).unwrap_or(u32::MAX);
     plain([
@@ -32,7 +31,6 @@ pub(super) fn of_quorum(is_healthy: bool, tolerance: usize) -> Vec<Gauge> {
     ])
 }
 
-/// Evaluations on their way.
 pub(super) fn of_queues(queues: &Queues) -> Vec<Gauge> {
     let count = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
     plain([
@@ -44,7 +42,7 @@ pub(super) fn of_queues(queues: &Queues) -> Vec<Gauge> {
     ])
 }
 
-/// Adds what only the servers know of a node to what it counts of itself.
+/// Adds the node's status and eligibility, which only servers know, as labels to its metrics.
 pub(super) fn with_standing(gauges: &mut [Gauge], state: &State) {
     for gauge in gauges {
         let id = gauge.labels.get("node_id").map(|id| NodeId::from(id.as_str()));
@@ -56,7 +54,7 @@ pub(super) fn with_standing(gauges: &mut [Gauge], state: &State) {
     }
 }
 
-/// Jobs, their allocations, and nodes.
+/// Returns gauges for jobs, their allocations and nodes.
 pub(super) fn of_state(state: &State) -> Vec<Gauge> {
     let jobs =
         |wanted: JobStatus| float(state.jobs().filter(|job| job.status == wanted).count() as u64);

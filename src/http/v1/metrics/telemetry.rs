@@ -1,17 +1,18 @@
-//! ◆ Which numbers are told, as `telemetry { … }` says.
+//! Metric filtering and labelling, from the agent's `telemetry` block.
+//! Pure: no I/O, clock or randomness.
 
 use stead_model::gauge::Gauge;
 
-/// What `/v1/metrics` tells.
+/// Settings of `/v1/metrics`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Telemetry {
-    /// The label `host` of every number; none where nobody wants it.
+    /// Value of the `host` label on every metric, or `None` to omit the label.
     pub host: Option<String>,
-    /// Whether Prometheus may ask.
+    /// Whether the Prometheus format is enabled.
     pub has_prometheus: bool,
-    /// Beginnings of names, and whether what begins so is told. Of several the longest counts.
+    /// Name prefixes, each with whether it is allowed. The longest matching prefix wins.
     pub filters: Vec<(String, bool)>,
-    /// Whether what begins with none of them is told.
+    /// Whether metrics that match no prefix are allowed.
     pub tells_others: bool,
 }
 
@@ -27,7 +28,7 @@ impl Telemetry {
         named.max_by_key(|(prefix, _)| prefix.len()).map_or(self.tells_others, |(_, told)| *told)
     }
 
-    /// What is told of `gauges`, by name.
+    /// Filters and labels `gauges`, and sorts them by name.
     pub(super) fn told(&self, mut gauges: Vec<Gauge>) -> Vec<Gauge> {
         gauges.retain(|gauge| self.tells(gauge.name));
         for gauge in &mut gauges {

@@ -1,4 +1,5 @@
-//! ◆ How Nomad shows nouns: list stubs, and the older fields that single answers still carry.
+//! Nomad's JSON views of model types: list stubs, and full objects with their legacy fields.
+//! Pure: no I/O, clock or randomness.
 
 use std::sync::Arc;
 
@@ -10,12 +11,11 @@ use stead_model::job::JobSummary;
 use stead_model::resources::Resources;
 use stead_model::{Allocation, Evaluation, Job, Node};
 
-/// A value's JSON; `null` for what cannot be written, which plain data always can.
+/// Serializes a value. Returns `null` on failure, which plain data never causes.
 pub(crate) fn value<T: Serialize>(noun: &T) -> Value {
     serde_json::to_value(noun).unwrap_or_default()
 }
 
-/// A job in a list.
 pub(crate) fn job_stub(job: &Job, summary: Option<&JobSummary>, with_meta: bool) -> Value {
     let mut stub = json!({
         "ID": job.id,
@@ -44,7 +44,7 @@ pub(crate) fn job_stub(job: &Job, summary: Option<&JobSummary>, with_meta: bool)
     stub
 }
 
-/// A job's summary. Nomad: children are counted as none where there can be none.
+/// Serializes a job summary. As in Nomad, a job without children has zero counts instead of null.
 pub(crate) fn summary_view(summary: &JobSummary) -> Value {
     let mut view = value(summary);
     if view["Children"].is_null() {
@@ -53,16 +53,15 @@ pub(crate) fn summary_view(summary: &JobSummary) -> Value {
     view
 }
 
-/// What a list of allocations shows of each.
+/// Optional parts of an allocation list stub.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AllocStubOptions {
-    /// With what it was given.
+    /// Include the allocated resources.
     pub(crate) resources: bool,
-    /// With its tasks.
+    /// Include the task states.
     pub(crate) task_states: bool,
 }
 
-/// An allocation in a list.
 pub(crate) fn alloc_stub(alloc: &Allocation, options: AllocStubOptions) -> Value {
     let tasks = if options.task_states { task_states(alloc) } else { Value::Null };
     let mut stub = json!({
@@ -101,7 +100,7 @@ pub(crate) fn alloc_stub(alloc: &Allocation, options: AllocStubOptions) -> Value
     stub
 }
 
-/// Nomad: what was never said is null.
+/// As in Nomad, unset flags are null.
 fn transition_view(transition: &DesiredTransition) -> Value {
     json!({
         "Migrate": transition.migrate,
@@ -116,15 +115,15 @@ fn null_when_empty(list: Value) -> Value {
     if list.as_array().is_some_and(Vec::is_empty) { Value::Null } else { list }
 }
 
-/// An allocation by itself, with the fields that older clients read.
+/// Serializes a full allocation, with the legacy fields that older clients read.
 pub(crate) fn alloc_view(alloc: &Allocation) -> Value {
     let mut view = value(alloc);
     view["TaskStates"] = task_states(alloc);
-    // They have routes of their own.
+    // Services have their own routes.
     if let Some(view) = view.as_object_mut() {
         view.shift_remove("Services");
     }
-    // Nomad: one on the host's network has an empty status, once its node has seen to it.
+    // In Nomad, a host-network allocation has an empty network status once it has started.
     if alloc.network_status.is_none() && alloc.client_status != ClientStatus::Pending {
         view["NetworkStatus"] = value(&AllocNetworkStatus::default());
     }
@@ -170,7 +169,7 @@ fn task_states(alloc: &Allocation) -> Value {
     Value::Object(states.collect())
 }
 
-/// A task's event with the flat fields that clients of old read.
+/// Serializes a task event, with the legacy flat fields that older clients read.
 fn event_view(event: &TaskEvent) -> Value {
     let detail = |key: &str| event.details.get(key).cloned().unwrap_or_default();
     let number = |key: &str| detail(key).parse::<i64>().unwrap_or(0);
@@ -205,12 +204,12 @@ fn event_view(event: &TaskEvent) -> Value {
     })
 }
 
-/// An evaluation by itself or in a list.
+/// Serializes an evaluation, for both single reads and lists.
 pub(crate) fn eval_view(eval: &Evaluation) -> Value {
     value(eval)
 }
 
-/// An evaluation beside the one that was asked for.
+/// Returns the stub used in `RelatedEvals`.
 pub(crate) fn eval_stub(eval: &Evaluation) -> Value {
     let wait_until = (!eval.wait_until.is_never()).then(|| eval.wait_until.rfc3339());
     json!({
@@ -235,21 +234,20 @@ pub(crate) fn eval_stub(eval: &Evaluation) -> Value {
     })
 }
 
-/// What a list of nodes shows beside the usual.
+/// Optional parts of a node list stub.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NodeStubOptions {
-    /// What they have and what of it is reserved.
+    /// Include the total and reserved resources.
     pub resources: bool,
-    /// The name of the operating system.
+    /// Include the `os.name` attribute.
     pub os: bool,
 }
 
-/// A node in a list. Written as it is, without a tree of values between: scripts and pages ask for it all the time.
+/// A node list stub. Serialized directly, without an intermediate `Value`, because the node list is
+/// polled often.
 #[derive(Debug)]
 pub(crate) struct NodeStub {
-    /// The node.
     pub node: Arc<Node>,
-    /// What is shown of it.
     pub options: NodeStubOptions,
 }
 
@@ -286,7 +284,7 @@ impl Serialize for NodeStub {
     }
 }
 
-/// A node by itself. Its secret is never shown.
+/// Serializes a full node, with its secret blanked.
 pub(crate) fn node_view(node: &Node) -> Value {
     let mut view = value(node);
     view["SecretID"] = Value::String(String::new());

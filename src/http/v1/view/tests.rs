@@ -5,7 +5,7 @@ use stead_model::Deployment;
 
 use super::*;
 
-/// What a Nomad answered, or none without the recordings.
+/// Returns a recorded Nomad response, or `None` if the recordings are absent.
 fn recorded(step: &str) -> Option<Value> {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance");
     let root = std::env::var_os("STEAD_CONFORMANCE").map_or(beside, PathBuf::from);
@@ -24,7 +24,7 @@ fn recorded(step: &str) -> Option<Value> {
     Some(step["body"].clone())
 }
 
-/// Where two values are not the same.
+/// Collects the paths at which two values differ.
 fn differences(ours: &Value, theirs: &Value, at: &str, found: &mut Vec<String>) {
     match (ours, theirs) {
         (Value::Object(ours), Value::Object(theirs)) => {
@@ -33,7 +33,7 @@ fn differences(ours: &Value, theirs: &Value, at: &str, found: &mut Vec<String>) 
                 let at = format!("{at}.{key}");
                 match (ours.get(key), theirs.get(key)) {
                     (Some(ours), Some(theirs)) => differences(ours, theirs, &at, found),
-                    (Some(ours), None) => found.push(format!("{at}: too much: {ours}")),
+                    (Some(ours), None) => found.push(format!("{at}: unexpected: {ours}")),
                     (None, theirs) => found.push(format!("{at}: missing: {theirs:?}")),
                 }
             }
@@ -45,12 +45,12 @@ fn differences(ours: &Value, theirs: &Value, at: &str, found: &mut Vec<String>) 
         }
         (ours, theirs) if ours.as_f64().is_some() && ours.as_f64() == theirs.as_f64() => {}
         (ours, theirs) if ours == theirs => {}
-        (ours, theirs) => found.push(format!("{at}: {theirs} became {ours}")),
+        (ours, theirs) => found.push(format!("{at}: expected {theirs}, got {ours}")),
     }
 }
 
-/// Reads what was recorded as our noun, shows it, and expects the same. Keys are those that differ
-/// for a reason.
+/// Decodes a recorded response into a model type, renders it and expects the same JSON. `known`
+/// lists the keys that differ on purpose.
 fn shown_again<T: serde::de::DeserializeOwned>(
     step: &str,
     known: &[&str],
@@ -71,7 +71,7 @@ fn keys(value: &Value) -> BTreeSet<&str> {
 #[test]
 fn allocations_are_shown_as_nomad_shows_them() {
     for step in ["alloc-read", "alloc-read-stopped", "service-alloc-read"] {
-        // No key signs the identity of a task here, so none is named.
+        // Allocations do not record the key that signs their identities.
         shown_again(step, &["SigningKeyID"], alloc_view);
     }
 }

@@ -1,4 +1,4 @@
-//! Every job file that Nomad accepts gives the JSON that Nomad prints.
+//! Every job file that Nomad accepts must produce the JSON that Nomad prints.
 
 use std::fs;
 
@@ -25,9 +25,9 @@ fn accepted_jobs_give_the_recorded_json() {
         let text = fs::read_to_string(folder.join(format!("{name}.json"))).unwrap();
         let recorded: Value = serde_json::from_str(&text).unwrap();
         let problem = match parsed {
-            Err(error) => Some(format!("refused: {error}")),
+            Err(error) => Some(format!("rejected: {error}")),
             Ok(mut job) => {
-                // The command line adds these two after parsing.
+                // The CLI adds these two fields after parsing.
                 for (field, value) in [
                     ("ConsulNamespace", &case.consul_namespace),
                     ("VaultNamespace", &case.vault_namespace),

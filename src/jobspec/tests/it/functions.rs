@@ -1,4 +1,4 @@
-//! Every expression that Nomad computed gives the same value, and every one it refused is refused at the same place.
+//! Every expression must produce the value that Nomad recorded, or fail at the same location.
 
 use std::fs;
 
@@ -39,15 +39,15 @@ fn expressions_give_the_recorded_values() {
                 (ours != json).then(|| format!("{expression} is {ours}, not {json}"))
             }
             (Err(error), Some(json), _) => {
-                Some(format!("{expression} is refused, not {json}: {error}"))
+                Some(format!("{expression} was rejected, expected {json}: {error}"))
             }
             (Ok(job), None, _) => {
-                Some(format!("{expression} is {}, not refused", job["Meta"]["k0"]))
+                Some(format!("{expression} is {}, expected an error", job["Meta"]["k0"]))
             }
             (Err(error), None, Some(recorded)) => {
                 let (ours, theirs) = (place(&error.to_string()), place(recorded));
                 (ours != theirs)
-                    .then(|| format!("{expression} is refused at {ours}, not {theirs}: {error}"))
+                    .then(|| format!("{expression} was rejected at {ours}, expected {theirs}: {error}"))
             }
             (Err(_), None, None) => Some("has neither value nor error".to_owned()),
         };
@@ -56,7 +56,7 @@ fn expressions_give_the_recorded_values() {
     report.finish();
 }
 
-/// `line,column-column` of the first error.
+/// Returns the `line,column-column` of the first error.
 fn place(error: &str) -> String {
     let rest = error.strip_prefix("job.nomad.hcl:").unwrap_or(error);
     rest.split(": ").next().unwrap_or(rest).to_owned()

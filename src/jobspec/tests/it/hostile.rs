@@ -1,4 +1,4 @@
-//! No input makes the parser panic, hang or eat the machine.
+//! No input may make the parser panic, hang or exhaust memory.
 
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ fn huge_requests_are_refused_by_name() {
     refused(&format!("{}{}", " ".repeat(5 << 20), meta("1")), "File too large");
 }
 
-/// Texts whose every piece could make a careless reader look at all the rest.
+/// Inputs that would take quadratic time in a naive parser.
 #[test]
 fn long_repetitions_are_read_once() {
     const BYTES: usize = 3 << 20;
@@ -152,7 +152,7 @@ fn half_surrogates_and_odd_characters_are_survived() {
     }
 }
 
-/// Pieces that make random text more like a job than random bytes are.
+/// Fragments that make random input resemble a job file.
 const PIECES: &[&str] = &[
     "job",
     "\"x\"",

@@ -1,4 +1,4 @@
-//! What job files may say, in cases of our own: these run also where the recorded answers are not at hand.
+//! Tests of the job file language that do not need the recorded Nomad results.
 
 use serde_json::{Value, json};
 use stead_jobspec::{Inputs, NoFiles, Source};
@@ -17,7 +17,7 @@ fn refused(text: &str) -> String {
     stead_jobspec::parse(&source, &Inputs::default(), &NoFiles).unwrap_err().to_string()
 }
 
-/// The value of an expression as `config` of a task.
+/// Evaluates an expression inside a task's `config` block.
 fn value(expression: &str) -> Value {
     let text = format!(
         "job \"x\" {{\n  task \"t\" {{\n    config {{\n      v = {expression}\n    }}\n  }}\n}}\n"
@@ -69,7 +69,8 @@ fn names_that_nobody_declared_stay_as_text() {
 
 #[test]
 fn heredocs_lose_their_shared_indentation() {
-    // A strip mark takes its line's end away, so what follows does not begin a line: HCL leaves its indentation.
+    // A strip marker removes the newline, so the following text does not start a line and keeps its
+    // indentation.
     let text = "<<-EOT\n        a\n          ${upper(\"b\")}\n\n        %{ for x in [1, 2] ~}\n        - ${x}\n        %{ endfor ~}\n      EOT\n";
     assert_eq!(value(text), json!("a\n  B\n\n        - 1\n        - 2\n"));
 }

@@ -1,4 +1,5 @@
-//! Files are laid out as by HCL's own library (`hclwrite.Format` of v2.25.0), which made `laid_out.hcl` of `written.hcl`.
+//! Formatting must match `hclwrite.Format` v2.25.0, which produced `laid_out.hcl` from
+//! `written.hcl`.
 
 use stead_jobspec::{Source, formatted};
 
@@ -14,7 +15,7 @@ fn files_are_laid_out_as_editors_do_it() {
         assert_eq!(made, wanted);
     }
     assert_eq!(made, wanted);
-    assert_eq!(laid_out(wanted), wanted, "nothing is left to do");
+    assert_eq!(laid_out(wanted), wanted, "formatting must be idempotent");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The jobspec room against what Nomad answered, and against hostile input.
+//! Tests of the job file parser against recorded Nomad results and malicious input.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,

@@ -1,4 +1,5 @@
-//! Every job file that Nomad's parser refuses is refused at the same place, with the line shown.
+//! Every job file that Nomad's parser rejects must be rejected on the same line, with a source
+//! excerpt.
 
 use std::fs;
 
@@ -15,7 +16,7 @@ fn refused_jobs_are_refused_at_the_same_line() {
     let mut columns = 0;
     for name in names(&folder, ".txt") {
         let recorded = fs::read_to_string(folder.join(format!("{name}.txt"))).unwrap();
-        // What `validate` or `run` refused is not the parser's to judge.
+        // Skip cases that fail in `validate` or `run` and not in the parser.
         if !recorded.lines().next().unwrap().contains("run -output") {
             continue;
         }
@@ -35,17 +36,17 @@ fn refused_jobs_are_refused_at_the_same_line() {
                 let theirs = places(&recorded);
                 let ours: Vec<String> = error.diagnostics.iter().map(place).collect();
                 columns += usize::from(theirs.iter().any(|place| ours.contains(place)));
-                // Nomad names no place for some errors; any place is better then.
+                // Nomad gives no location for some errors; any location is accepted then.
                 let lines =
                     |places: &[String]| -> Vec<String> { places.iter().map(|p| line(p)).collect() };
                 let fits =
                     theirs.is_empty() || lines(&theirs).iter().any(|l| lines(&ours).contains(l));
-                (!fits).then(|| format!("refused at {ours:?}, not at {theirs:?}: {error}"))
+                (!fits).then(|| format!("rejected at {ours:?}, expected {theirs:?}: {error}"))
             }
         };
         report.add(&name, problem);
     }
-    println!("bad: {columns} of them at the very same columns");
+    println!("bad: {columns} cases also match Nomad's columns");
     report.finish();
 }
 
@@ -57,7 +58,7 @@ fn line(place: &str) -> String {
     place.split(',').next().unwrap_or(place).to_owned()
 }
 
-/// The places that a recorded text names.
+/// Extracts the locations from a recorded error text.
 fn places(text: &str) -> Vec<String> {
     text.lines()
         .skip(1)

@@ -1,4 +1,4 @@
-//! A host that reads only below one folder, and what the recorded cases were run with.
+//! Test host rooted at one directory, and helpers for loading and comparing recorded cases.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use stead_jobspec::{Entry, Host, Inputs, LocalHost, ReadError, Source, read_source};
 
-/// A host whose relative paths start in a folder, with fixed randomness.
+/// Host that resolves relative paths in `folder` and has fixed randomness.
 pub(crate) struct FolderHost {
     pub folder: PathBuf,
     pub home: Option<String>,
@@ -49,7 +49,7 @@ impl Host for FolderHost {
     }
 }
 
-/// What a recorded case gave on the command line and in the environment.
+/// Command-line arguments and environment of a recorded case.
 #[derive(Default)]
 pub(crate) struct Case {
     pub inputs: Inputs,
@@ -57,7 +57,7 @@ pub(crate) struct Case {
     pub home: Option<String>,
     pub consul_namespace: Option<String>,
     pub vault_namespace: Option<String>,
-    /// A variable file that could not be read.
+    /// Error from reading a variable file, if any.
     pub unreadable: Option<stead_jobspec::ParseError>,
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn case(folder: &Path, name: &str) -> Case {
     case
 }
 
-/// The source of a case: `NAME.hcl` or `NAME.in.json`.
+/// Reads the source of a case: `NAME.hcl` or `NAME.in.json`.
 pub(crate) fn source(folder: &Path, name: &str) -> Source {
     let path = [format!("{name}.hcl"), format!("{name}.in.json")]
         .into_iter()
@@ -106,7 +106,7 @@ pub(crate) fn source(folder: &Path, name: &str) -> Source {
     Source::new(path.clone(), fs::read(folder.join(path)).unwrap())
 }
 
-/// Names of the cases in a folder, by the ending of their main file.
+/// Lists the cases in a directory by the suffix of their main file.
 pub(crate) fn names(folder: &Path, ending: &str) -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(folder)
         .unwrap()
@@ -118,7 +118,7 @@ pub(crate) fn names(folder: &Path, ending: &str) -> Vec<String> {
     names
 }
 
-/// Equal as JSON, numbers compared by value: as integers where both are, else as floats.
+/// Compares JSON, with numbers compared as integers if both are, and as floats otherwise.
 pub(crate) fn same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => match (a.as_i64(), b.as_i64()) {
@@ -135,7 +135,7 @@ pub(crate) fn same(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// Where two values differ first, in words.
+/// Describes the first difference between two values.
 pub(crate) fn difference(ours: &Value, theirs: &Value, path: &str) -> Option<String> {
     match (ours, theirs) {
         (Value::Object(a), Value::Object(b)) => {
@@ -144,8 +144,8 @@ pub(crate) fn difference(ours: &Value, theirs: &Value, path: &str) -> Option<Str
                 let path = format!("{path}.{key}");
                 match (a.get(key), b.get(key)) {
                     (Some(a), Some(b)) => difference(a, b, &path),
-                    (Some(_), None) => Some(format!("{path} is not theirs")),
-                    _ => Some(format!("{path} is not ours")),
+                    (Some(_), None) => Some(format!("{path} is missing from Nomad's output")),
+                    _ => Some(format!("{path} is missing from our output")),
                 }
             })
         }

@@ -1,7 +1,10 @@
-//! ◆ The decision: who asks, what for, and yes or why not.
+//! Authorization: checks a permission against a caller's policies.
 //!
-//! A name may be spoken of by several rules. The rule that names it wins; without one, the pattern that leaves least to
-//! its `*`. What rules of the same pattern say is added up, and a `deny` among them outweighs the rest.
+//! Several rules may match a name. An exact match wins; otherwise the pattern whose wildcards cover
+//! the fewest characters does. Rules that match equally closely are merged, and a `deny` among them
+//! overrides the rest.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,65 +18,65 @@ use super::rules::{
 };
 use crate::VariableKey;
 
-/// What somebody may do.
+/// The permissions of a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Access {
-    /// Everything.
+    /// Unrestricted access.
     Everything,
-    /// What these policies allow, and what is a task's own.
+    /// Access limited to policies and a workload's implicit permissions.
     Limited {
         /// The policies.
         policies: Vec<Arc<AclPolicy>>,
-        /// Set when a task asks.
+        /// Set if the caller is a workload.
         own: Option<Arc<Own>>,
     },
 }
 
-/// What a task may read without any policy.
+/// The implicit read permissions of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Own {
-    /// Its namespace, of which it may see the services.
+    /// The workload's namespace, whose services it may read.
     pub namespace: String,
-    /// The variables that bear its names.
+    /// The variable paths named after its job, group and task.
     pub paths: Vec<String>,
 }
 
-/// What somebody wants to do.
+/// A permission that an operation requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right<'a> {
-    /// What no policy allows.
+    /// A management token. No policy grants this.
     Management,
-    /// Any one of these in a namespace.
+    /// Any of these capabilities in the given namespace.
     In(&'a str, &'a [Capability]),
-    /// Any one of these in some namespace.
+    /// Any of these capabilities in at least one namespace.
     Somewhere(&'a [Capability]),
-    /// Anything at all in a namespace.
+    /// Any capability in the given namespace.
     Anything(&'a str),
-    /// To see the services of a namespace.
+    /// Reading the services of a namespace.
     Services(&'a str),
-    /// Something with a variable.
+    /// A capability on a variable.
     Variable(&'a VariableKey, VariableCapability),
-    /// Anything with any variable.
+    /// Any capability on any variable.
     SomeVariable,
-    /// Something with a node pool.
+    /// A capability on a node pool.
     NodePool(&'a str, NodePoolCapability),
-    /// Something with a volume of a host.
+    /// A capability on a host volume.
     HostVolume(&'a str, HostVolumeCapability),
-    /// To read or change nodes.
+    /// An access level for nodes.
     Node(Level),
-    /// To read or change agents.
+    /// An access level for agents.
     Agent(Level),
-    /// To read or change settings of the servers.
+    /// An access level for cluster settings.
     Operator(Level),
-    /// Something with the servers.
+    /// An operator capability.
     Servers(OperatorCapability),
-    /// To read or change quotas.
+    /// An access level for quotas.
     Quota(Level),
-    /// To list, read or change CSI plugins.
+    /// An access level for CSI plugins.
     Plugin(Level),
 }
 
-/// Why somebody may not. For those who look after the cluster: who asked is told no more than that it is so.
+/// The reason for a denial, for the operator's log. The caller only receives "Permission denied".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Denied(pub String);
@@ -86,19 +89,19 @@ impl fmt::Display for Right<'_> {
         match self {
             Self::Management => f.write_str("a management token"),
             Self::In(namespace, of) => write!(f, "{} in namespace `{namespace}`", any(of)),
-            Self::Somewhere(of) => write!(f, "{} in a namespace", any(of)),
-            Self::Anything(namespace) => write!(f, "a capability in namespace `{namespace}`"),
+            Self::Somewhere(of) => write!(f, "{} in at least one namespace", any(of)),
+            Self::Anything(namespace) => write!(f, "any capability in namespace `{namespace}`"),
             Self::Services(namespace) => write!(f, "`read-job` in namespace `{namespace}`"),
-            Self::Variable(key, what) => write!(f, "`{}` of variable `{key}`", what.word()),
-            Self::SomeVariable => write!(f, "a capability for variables"),
-            Self::NodePool(name, what) => write!(f, "`{}` of node pool `{name}`", what.word()),
-            Self::HostVolume(name, what) => write!(f, "`{}` of host volume `{name}`", what.word()),
-            Self::Node(level) => write!(f, "`{}` of `node`", level.word()),
-            Self::Agent(level) => write!(f, "`{}` of `agent`", level.word()),
-            Self::Operator(level) => write!(f, "`{}` of `operator`", level.word()),
-            Self::Servers(what) => write!(f, "`{}` of `operator`", what.word()),
-            Self::Quota(level) => write!(f, "`{}` of `quota`", level.word()),
-            Self::Plugin(level) => write!(f, "`{}` of `plugin`", level.word()),
+            Self::Variable(key, what) => write!(f, "`{}` on variable `{key}`", what.word()),
+            Self::SomeVariable => write!(f, "any variable capability"),
+            Self::NodePool(name, what) => write!(f, "`{}` on node pool `{name}`", what.word()),
+            Self::HostVolume(name, what) => write!(f, "`{}` on host volume `{name}`", what.word()),
+            Self::Node(level) => write!(f, "`{}` on `node`", level.word()),
+            Self::Agent(level) => write!(f, "`{}` on `agent`", level.word()),
+            Self::Operator(level) => write!(f, "`{}` on `operator`", level.word()),
+            Self::Servers(what) => write!(f, "`{}` on `operator`", what.word()),
+            Self::Quota(level) => write!(f, "`{}` on `quota`", level.word()),
+            Self::Plugin(level) => write!(f, "`{}` on `plugin`", level.word()),
         }
     }
 }
@@ -110,20 +113,20 @@ impl Default for Access {
 }
 
 impl Access {
-    /// Nothing at all.
+    /// Returns an ACL that denies everything.
     pub const fn nothing() -> Self {
         Self::Limited { policies: Vec::new(), own: None }
     }
 
-    /// Whether it is allowed, or what is missing.
+    /// Checks a permission. The error names the missing permission.
     pub fn check(&self, right: Right<'_>) -> Result<(), Denied> {
         if self.allows(right) {
             return Ok(());
         }
-        Err(Denied(format!("it needs {right}")))
+        Err(Denied(format!("requires {right}")))
     }
 
-    /// Whether it is allowed.
+    /// Whether the permission is granted.
     pub fn allows(&self, right: Right<'_>) -> bool {
         let Self::Limited { own, .. } = self else { return true };
         match right {
@@ -131,7 +134,8 @@ impl Access {
             Right::In(namespace, of) => self.has_any(namespace, of),
             Right::Somewhere(of) => {
                 let names = self.rules().flat_map(|rules| &rules.namespaces).map(|rule| &rule.name);
-                // A pattern is a name that only rules of the same pattern and wider ones fit.
+                // Treat each pattern as a name: it is matched only by the same pattern and by wider
+                // ones.
                 names.into_iter().any(|name| self.has_any(name, of))
             }
             Right::Anything(namespace) => {
@@ -204,7 +208,8 @@ impl Access {
         !found.contains(&Capability::Deny) && of.iter().any(|one| found.contains(one))
     }
 
-    /// A rule that names the variable's path comes first, so that a policy can take from a task what is its own.
+    /// A rule with the exact path takes precedence, so that a policy can revoke a workload's
+    /// implicit access.
     fn has_variable(
         &self,
         key: &VariableKey,
@@ -230,13 +235,13 @@ impl Access {
         }
         let found = closest(paths.iter().map(|(pattern, said)| (pattern.as_str(), *said)), &name);
         let has = |one| found.iter().any(|said| said.contains(&one));
-        // Who may read may know that there is something to read.
+        // `read` implies `list`.
         let is_listed = wanted == VariableCapability::List && has(VariableCapability::Read);
         !has(VariableCapability::Deny) && (has(wanted) || is_listed)
     }
 }
 
-/// Whether the rules that count for `name` hold what is wanted, and not what denies.
+/// Whether the closest rules for `name` grant the capability and do not deny it.
 fn has_named<'a, C: PartialEq + 'a>(
     rules: impl Iterator<Item = &'a Rule<C>>,
     name: &str,
@@ -247,13 +252,13 @@ fn has_named<'a, C: PartialEq + 'a>(
     !has(&deny) && has(&wanted)
 }
 
-/// Whether something reaches `level`, and nothing denies it.
+/// Whether any granted level reaches `level` and none is `deny`.
 fn is_reached(level: Level, said: impl Iterator<Item = Level>) -> bool {
     let said: Vec<Level> = said.collect();
     !said.contains(&Level::Deny) && said.into_iter().max() >= Some(level)
 }
 
-/// What is said of `name`: by those that name it, or else by the pattern that is nearest.
+/// Returns the rules that match `name` exactly, or else those with the closest pattern.
 fn closest<'a, R>(rules: impl Iterator<Item = (&'a str, R)>, name: &str) -> Vec<R> {
     let (mut found, mut nearest) = (Vec::new(), usize::MAX);
     for (pattern, rule) in rules {
@@ -269,7 +274,8 @@ fn closest<'a, R>(rules: impl Iterator<Item = (&'a str, R)>, name: &str) -> Vec<
     found
 }
 
-/// How much of `name` is left to the `*` of a pattern that fits: nothing when they are the same.
+/// Returns 0 for an exact match, one more than the number of characters covered by wildcards for a
+/// pattern match, and `None` for no match.
 fn distance(pattern: &str, name: &str) -> Option<usize> {
     if pattern == name {
         return Some(0);

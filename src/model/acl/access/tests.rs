@@ -1,4 +1,4 @@
-//! What the rules promise, for rules and names that nobody thought of.
+//! Unit and property tests of authorization.
 
 use proptest::prelude::*;
 
@@ -11,7 +11,7 @@ fn rule(name: &str, capabilities: &[Capability]) -> NamespaceRule {
 }
 
 fn limited(rules: impl IntoIterator<Item = NamespaceRule>) -> Access {
-    // Each rule in a policy of its own: it must make no difference.
+    // Put each rule in a separate policy, which must not affect the result.
     let policy = |rule| {
         let rules = Rules { namespaces: vec![rule], ..Rules::default() };
         Arc::new(AclPolicy { rules, ..AclPolicy::default() })
@@ -42,7 +42,7 @@ fn the_nearest_rule_counts_alone() {
     assert!(access.allows(Right::In("team-ac", &[Capability::ReadJob, Capability::ListJobs])));
     assert_eq!(
         access.check(Right::In("team-b", &[Capability::ReadJob])).unwrap_err().to_string(),
-        "it needs `read-job` in namespace `team-b`"
+        "requires `read-job` in namespace `team-b`"
     );
 }
 
@@ -54,7 +54,7 @@ fn a_task_reads_its_own_variables_unless_a_rule_names_them() {
         Access::Limited { policies, .. } => {
             Access::Limited { policies, own: Some(Arc::new(own.clone())) }
         }
-        Access::Everything => unreachable!("it is limited"),
+        Access::Everything => unreachable!("`limited` returns a limited ACL"),
     };
     let may = |access: &Access, path: &str, what| {
         access.allows(Right::Variable(&VariableKey::new("team", path), what))

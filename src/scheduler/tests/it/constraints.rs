@@ -1,4 +1,5 @@
-//! `oracle/version_constraint.json`: versions, conditions on them, and every operator of a constraint.
+//! Checks versions, version constraints and constraint operators against
+//! `oracle/version_constraint.json`.
 
 use serde_json::Value;
 use stead_model::{Constraint, Node};
@@ -33,7 +34,7 @@ fn node() -> Node {
     node
 }
 
-/// Whether a case holds; none when it is about another room (the validation of jobs, the job file).
+/// Whether a case passes. `None` if it tests another module, such as job validation or parsing.
 fn holds(case: &Value) -> Option<bool> {
     let text = |key: &str| case[key].as_str().unwrap_or_default();
     let (op, left, right) = (text("op"), text("left"), text("right"));

@@ -1,4 +1,4 @@
-//! A small world: nodes, jobs and allocations, and what applying a plan does to them.
+//! An in-memory cluster of nodes, jobs and allocations that applies plans.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -128,7 +128,7 @@ pub(crate) fn port(mut group: TaskGroup, label: &str, value: i64) -> TaskGroup {
     group
 }
 
-/// Some allocation of the job that is not over.
+/// Returns a non-terminal allocation of the job.
 pub(crate) fn first_alive(world: &World, id: &str) -> Allocation {
     Allocation::clone(&world.alive(id)[0])
 }
@@ -157,7 +157,7 @@ impl World {
         self.add_node(node);
     }
 
-    /// Registers a job as a server would: the version goes up.
+    /// Registers a new version of a job, as a server would.
     pub(crate) fn register(&mut self, mut job: Job) -> Arc<Job> {
         self.index += 1;
         let versions = self.jobs.entry(job.key()).or_default();
@@ -171,7 +171,7 @@ impl World {
     }
 
     pub(crate) fn job(&self, id: &str) -> Arc<Job> {
-        Arc::clone(self.jobs[&JobKey::new("default", id)].last().expect("made by the test"))
+        Arc::clone(self.jobs[&JobKey::new("default", id)].last().expect("the job is registered"))
     }
 
     pub(crate) fn evaluation(&self, job: &Job) -> Evaluation {
@@ -193,7 +193,8 @@ impl World {
         self.of_job(id).into_iter().filter(|alloc| !alloc.is_terminal()).collect()
     }
 
-    /// Schedules without applying, and audits the plan.
+    /// Schedules an evaluation and checks the plan's invariants and determinism, without applying
+    /// it.
     pub(crate) fn decide(&mut self, eval: &Evaluation) -> Outcome {
         self.seed += 1;
         let key = eval.job_key();
@@ -252,7 +253,7 @@ impl World {
 
     fn upsert(&mut self, alloc: &Allocation) {
         let key = alloc.job_key();
-        let job = self.job_version(&key, alloc.version()).expect("made by the test");
+        let job = self.job_version(&key, alloc.version()).expect("the job version is registered");
         let mut alloc = alloc.clone().attached(job);
         let is_new = !self.allocs.contains_key(&alloc.id);
         if is_new {
@@ -276,10 +277,10 @@ impl World {
     }
 
     pub(crate) fn change(&mut self, id: &AllocId, change: impl FnOnce(&mut Allocation)) {
-        change(Arc::make_mut(self.allocs.get_mut(id).expect("made by the test")));
+        change(Arc::make_mut(self.allocs.get_mut(id).expect("the allocation exists")));
     }
 
-    /// The nodes do what is wanted: what is to stop stops, what is to run runs.
+    /// Simulates the clients: stopped allocations become complete, and all others running.
     pub(crate) fn obey(&mut self) {
         for alloc in self.allocs.values_mut().map(Arc::make_mut) {
             if alloc.is_client_terminal() {
@@ -291,7 +292,8 @@ impl World {
         }
     }
 
-    /// Everything of the job's deployment that runs is healthy; what failed is to be replaced, as its watcher says.
+    /// Simulates the deployment watcher: marks live allocations healthy, and failed ones for
+    /// rescheduling.
     pub(crate) fn heal(&mut self, id: &str) {
         let Some(deployment) = self.deployments.get_mut(&JobKey::new("default", id)) else {
             return;

@@ -1,4 +1,4 @@
-//! The scheduler on a world of its own: no server, no clock.
+//! Scheduler tests on an in-memory cluster, without a server or a real clock.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,

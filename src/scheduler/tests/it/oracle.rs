@@ -1,4 +1,5 @@
-//! Tables of recorded answers: every case is run, those that do not hold are listed with their reason.
+//! Runs tables of recorded results. Every case is run, and known differences are listed with a
+//! reason.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,9 +13,11 @@ fn conformance() -> PathBuf {
     )
 }
 
-/// Runs `holds` on every case of a table: none means that the case belongs to another room. Cases that do not hold are
-/// in `tests/it/<room>/<table>.differences`, one `name: reason` a line; one that holds must not be there.
-#[expect(clippy::print_stdout, reason = "the counts are what people read")]
+/// Runs `holds` on every case of a table. `None` means that the case belongs to another module.
+///
+/// Known failures are listed in `<table>.differences`, one `name: reason` per line. A listed case
+/// that passes fails the test.
+#[expect(clippy::print_stdout, reason = "prints the counts for the test log")]
 pub(crate) fn check(
     table: &str,
     room: &str,
@@ -22,10 +25,10 @@ pub(crate) fn check(
 ) {
     let path = conformance().join("oracle").join(format!("{table}.json"));
     let Ok(text) = std::fs::read_to_string(&path) else {
-        println!("skipped: there is no {}", path.display());
+        println!("skipped: {} does not exist", path.display());
         return;
     };
-    let whole: Value = serde_json::from_str(&text).expect("made by the test");
+    let whole: Value = serde_json::from_str(&text).expect("the table is valid JSON");
     let listed = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join(format!("../{room}/tests/it/{table}.differences"));
     let listed = std::fs::read_to_string(listed).unwrap_or_default();
@@ -35,19 +38,20 @@ pub(crate) fn check(
         .filter_map(|line| line.split_once(": "))
         .collect();
     let (mut passed, mut elsewhere, mut different, mut wrong) = (0, 0, 0, Vec::new());
-    for case in whole["cases"].as_array().expect("made by the test") {
-        let name = case["name"].as_str().expect("made by the test");
+    for case in whole["cases"].as_array().expect("the table has a `cases` array") {
+        let name = case["name"].as_str().expect("every case has a name");
         match (holds(case), listed.remove(name)) {
             (None, _) => elsewhere += 1,
             (Some(Ok(())), None) => passed += 1,
             (Some(Err(_)), Some(_)) => different += 1,
-            (Some(Ok(())), Some(_)) => wrong.push(format!("{name}: holds and is still listed")),
+            (Some(Ok(())), Some(_)) => wrong.push(format!("{name}: passes but is still listed")),
             (Some(Err(why)), None) => wrong.push(format!("{name}: {why}")),
         }
     }
-    wrong.extend(listed.keys().map(|name| format!("{name}: listed and not in the table")));
+    wrong.extend(listed.keys().map(|name| format!("{name}: listed but not in the table")));
     println!(
-        "{table}: {passed} hold, {different} differ for a listed reason, {elsewhere} belong to other rooms"
+        "{table}: {passed} pass, {different} differ for a listed reason, {elsewhere} belong \
+         to other modules"
     );
     assert!(wrong.is_empty(), "{} of {table}:\n{}", wrong.len(), wrong.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! Placing, stopping, failing and starting over of service and batch jobs.
+//! Tests of placing, stopping and rescheduling service and batch jobs.
 
 use stead_model::allocation::TaskPhase;
 use stead_model::node::Eligibility;
@@ -99,7 +99,7 @@ fn what_has_no_room_waits_and_says_what_is_lacking() {
     assert!(!blocked.escaped_computed_class);
     assert_eq!(blocked.class_eligibility.values().collect::<Vec<_>>(), [&true]);
 
-    // Room appears: the blocked evaluation places the rest.
+    // After capacity is added, the blocked evaluation places the rest.
     world.add_node(node("b", 1000, 1000));
     let outcome = world.run_eval(&blocked);
     assert!(outcome.is_complete() && outcome.blocked.is_none());
@@ -210,8 +210,8 @@ fn a_failed_allocation_is_replaced_after_its_delay_and_elsewhere() {
     let later = outcome.follow_ups[0].clone();
     assert_eq!(later.wait_until, world.now.plus(Nanos::from_secs(30)));
     assert!(world.alive("web").is_empty());
-    assert_eq!(world.of_job("web").len(), 1, "nothing is placed before its time");
-    assert!(world.run("web").plan.is_no_op(), "it is waited for once");
+    assert_eq!(world.of_job("web").len(), 1, "nothing is placed before the delay");
+    assert!(world.run("web").plan.is_no_op(), "only one follow-up is created");
 
     world.wait(30);
     world.run_eval(&later);
@@ -328,7 +328,7 @@ fn distinct_hosts_and_properties_are_respected() {
     assert_eq!(world.alive("racks").len(), 2);
 }
 
-/// Nodes, and the allocation of a job on one of them that is told what to do without its servers.
+/// Creates a cluster with one running allocation that has the given `disconnect` block.
 fn one_placed(nodes: usize, app: TaskGroup, strategy: DisconnectStrategy) -> (World, Allocation) {
     let mut world = World::with_nodes(nodes);
     let app = TaskGroup { disconnect: Some(strategy), ..app };
@@ -350,7 +350,7 @@ fn allocations_of_a_disconnected_node_wait_for_it_beside_their_replacements() {
     assert_eq!(world.alive("web").len(), 2, "the unknown one and its replacement");
     assert!(world.run("web").plan.is_no_op());
 
-    // It comes back: the original stays, the replacement goes. If it fails later, it is replaced as any other.
+    // On reconnect, the original is kept and the replacement is stopped.
     world.change_node(first.node_id.as_str(), |node| node.status = NodeStatus::Ready);
     world.change(&first.id, |alloc| alloc.client_status = ClientStatus::Running);
     world.run("web");
@@ -365,14 +365,14 @@ fn a_node_that_comes_back_is_asked_before_another_takes_the_place() {
     world.change_node(first.node_id.as_str(), |node| node.status = NodeStatus::Disconnected);
     let outcome = world.run("web");
     assert!(outcome.failed.contains_key("app"), "there is no other node");
-    // Its heartbeat arrives before the state of its allocations.
+    // The node's heartbeat arrives before its allocation updates.
     world.change_node(first.node_id.as_str(), |node| node.status = NodeStatus::Ready);
     assert!(world.run("web").plan.is_no_op());
     world.change(&first.id, |alloc| alloc.client_status = ClientStatus::Running);
     world.run("web");
     assert_eq!(world.alive("web").len(), 1);
     assert_eq!(first_alive(&world, "web").id, first.id);
-    // One that the node never speaks of again is lost in the end.
+    // An allocation that the node never reports again is eventually lost.
     world.change(&first.id, |alloc| alloc.client_status = ClientStatus::Unknown);
     world.wait(601);
     world.run("web");
@@ -389,7 +389,7 @@ fn an_unknown_allocation_is_lost_when_its_time_is_over() {
     let (mut world, first) = one_placed(2, group("app", 1, 100, 100), strategy);
     world.change_node(first.node_id.as_str(), |node| node.status = NodeStatus::Disconnected);
     world.run("web");
-    assert_eq!(world.alive("web").len(), 1, "nothing replaces it meanwhile");
+    assert_eq!(world.alive("web").len(), 1, "no replacement while disconnected");
     world.wait(61);
     world.run("web");
     assert_eq!(world.allocs[&first.id].client_status, ClientStatus::Lost);
@@ -408,9 +408,9 @@ fn nobody_takes_the_place_of_an_allocation_that_may_still_run() {
         node.status_updated_at = down.0 / 1_000_000_000;
     });
     let outcome = world.run("web");
-    assert_eq!(world.alive("web").len(), 1, "it may still run there");
+    assert_eq!(world.alive("web").len(), 1, "the allocation may still be running");
     assert_eq!(world.allocs[&first.id].client_status, ClientStatus::Unknown);
-    assert!(world.run("web").follow_ups.is_empty(), "one look at it is enough");
+    assert!(world.run("web").follow_ups.is_empty(), "only one follow-up is created");
     let again = outcome.follow_ups[0].wait_until;
     assert!(again <= down.plus(Nanos::from_secs(60)) && again > down.plus(Nanos::from_secs(58)));
 
@@ -435,7 +435,7 @@ fn one_that_came_back_is_like_any_other() {
     world.change_node(first.node_id.as_str(), |node| node.status = NodeStatus::Ready);
     world.change(&first.id, |alloc| alloc.client_status = ClientStatus::Running);
     world.run("web");
-    assert!(world.run("web").plan.is_no_op(), "it is known that it came back");
+    assert!(world.run("web").plan.is_no_op(), "the reconnect is already recorded");
     world.change(&first.id, |alloc| alloc.client_status = ClientStatus::Failed);
     world.wait(3600);
     world.run("web");
@@ -474,7 +474,7 @@ fn a_batch_job_that_was_drained_has_its_work_to_do() {
         let state = TaskState { state: TaskPhase::Dead, events, ..TaskState::default() };
         [("main".to_owned(), state)].into()
     };
-    // It was told to go, and its program ended well on the signal.
+    // The allocation was stopped, and its task exited with status 0 on the signal.
     world.change(&first.id, |alloc| {
         alloc.desired_status = DesiredStatus::Stop;
         alloc.client_status = ClientStatus::Complete;
@@ -487,5 +487,5 @@ fn a_batch_job_that_was_drained_has_its_work_to_do() {
         alloc.client_status = ClientStatus::Complete;
         alloc.task_states = state("Signaling");
     });
-    assert!(world.run("sum").plan.is_no_op(), "it has done it");
+    assert!(world.run("sum").plan.is_no_op(), "the work is complete");
 }

@@ -1,5 +1,5 @@
-//! What holds whatever happens: the count is reached, no more than `max_parallel` change at once, every plan stands up to
-//! the audit (which [`World`] asks each time).
+//! Property tests: a job converges to its count, at most `max_parallel` allocations change at a
+//! time, and every plan satisfies the invariants (which the harness checks).
 
 use proptest::prelude::*;
 use stead_model::*;
@@ -42,7 +42,7 @@ fn run_to_rest(world: &mut World, id: &str) {
             return;
         }
     }
-    panic!("no rest after 60 rounds");
+    panic!("did not converge within 60 rounds");
 }
 
 proptest! {
@@ -97,7 +97,7 @@ proptest! {
         for at in 0..4 {
             world.change_node(&format!("node-{at:03}"), |n| n.status = NodeStatus::Ready);
         }
-        // Canaries are promoted by somebody.
+        // Promote any canaries, as an operator would.
         for _ in 0..3 {
             run_to_rest(&mut world, "web");
             if let Some(deployment) = world.deployments.get_mut(&JobKey::new("default", "web")) {

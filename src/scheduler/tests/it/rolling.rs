@@ -1,4 +1,4 @@
-//! Updates: in place or replaced, so many at once, canaries, deployments.
+//! Tests of in-place and destructive updates, `max_parallel`, canaries and deployments.
 
 use stead_model::node::Eligibility;
 use stead_model::*;
@@ -19,7 +19,7 @@ fn versions(world: &World, id: &str) -> (usize, usize) {
     )
 }
 
-/// Two versions of a job of five, the first one healthy.
+/// Deploys a healthy job with five allocations, then registers a second version.
 fn two_versions(parallel: i64, canary: i64) -> World {
     let mut world = World::with_nodes(4);
     let app = rolling(group("app", 5, 100, 100), parallel, canary);
@@ -43,7 +43,7 @@ fn a_first_version_makes_a_deployment_that_ends_when_all_are_healthy() {
     assert_eq!(deployment.status_description, "Deployment is running");
     assert!(world.alive("web").iter().all(|a| a.deployment_id == deployment.id));
     world.obey();
-    assert!(world.run("web").plan.is_no_op(), "nobody is healthy yet");
+    assert!(world.run("web").plan.is_no_op(), "no allocation is healthy yet");
     world.heal("web");
     let outcome = world.run("web");
     assert_eq!(outcome.plan.deployment_updates[0].status, DeploymentStatus::Successful);

@@ -1,4 +1,5 @@
-//! `oracle/scoring.json`: scores of nodes, spreads, penalties, preemption, and the waits of replacements.
+//! Checks node scores, spreads, penalties, preemption and reschedule delays against
+//! `oracle/scoring.json`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,10 +27,10 @@ fn world_of(case: &Value) -> World {
         world.config.preemption_config.service_scheduler_enabled = true;
         world.config.preemption_config.batch_scheduler_enabled = true;
     }
-    for given in case["nodes"].as_array().expect("as the table has it") {
+    for given in case["nodes"].as_array().expect("well-formed scoring table") {
         let number = |key: &str| given[key].as_i64().unwrap_or(0);
         let mut node = node(
-            given["name"].as_str().expect("as the table has it"),
+            given["name"].as_str().expect("well-formed scoring table"),
             number("cpu"),
             number("memory_mb"),
         );
@@ -37,7 +38,7 @@ fn world_of(case: &Value) -> World {
         node.reserved_resources.memory.memory_mb = number("reserved_memory_mb");
         if let Some(meta) = given["meta"].as_object() {
             for (key, value) in meta {
-                node.meta.insert(key.clone(), value.as_str().expect("as the table has it").into());
+                node.meta.insert(key.clone(), value.as_str().expect("well-formed scoring table").into());
             }
         }
         for key in ["datacenter", "dc"] {
@@ -52,10 +53,10 @@ fn world_of(case: &Value) -> World {
 }
 
 fn job_of(id: &str, given: &Value) -> Job {
-    let groups = given["groups"].as_array().expect("as the table has it").iter().map(|g| {
+    let groups = given["groups"].as_array().expect("well-formed scoring table").iter().map(|g| {
         let number = |key: &str| g[key].as_i64().unwrap_or(0);
         let mut made = group(
-            g["name"].as_str().expect("as the table has it"),
+            g["name"].as_str().expect("well-formed scoring table"),
             number("count"),
             number("cpu"),
             number("memory_mb"),
@@ -65,7 +66,7 @@ fn job_of(id: &str, given: &Value) -> Job {
         made.tasks[0].resources.devices = list(&g["devices"]);
         made
     });
-    let kind = match given["type"].as_str().expect("as the table has it") {
+    let kind = match given["type"].as_str().expect("well-formed scoring table") {
         "batch" => JobType::Batch,
         "system" => JobType::System,
         _ => JobType::Service,
@@ -81,11 +82,11 @@ fn near(a: f64, b: f64) -> bool {
     (a - b).abs() < 1e-9
 }
 
-/// Places what the recorded scheduler placed, one allocation at a time and where it placed it, and compares every score
-/// that both saw.
+/// Replays the recorded placements one at a time, and compares the scores of every node that both
+/// schedulers scored.
 fn placements(case: &Value) -> Result<(), String> {
     let mut world = world_of(case);
-    for (number, entry) in case["jobs"].as_array().expect("as the table has it").iter().enumerate()
+    for (number, entry) in case["jobs"].as_array().expect("well-formed scoring table").iter().enumerate()
     {
         let mut whole = job_of(&format!("job-{number}"), &entry["job"]);
         let counts: Vec<i64> = whole.task_groups.iter().map(|g| g.count).collect();
@@ -95,10 +96,11 @@ fn placements(case: &Value) -> Result<(), String> {
         let key = whole.key();
         let mut done: BTreeMap<String, i64> = BTreeMap::new();
         let registered = world.register(whole);
-        for placement in entry["placements"].as_array().expect("as the table has it") {
-            let name = placement["alloc"].as_str().expect("as the table has it");
-            let group = name.split('[').next().expect("as the table has it").to_owned();
-            // The wanted count enters the scores; how many there are so far decides what is placed.
+        for placement in entry["placements"].as_array().expect("well-formed scoring table") {
+            let name = placement["alloc"].as_str().expect("well-formed scoring table");
+            let group = name.split('[').next().expect("well-formed scoring table").to_owned();
+            // Scores depend on the desired count, while existing allocations determine which one is
+            // placed next.
             let mut now = Job::clone(&registered);
             for (at, g) in now.task_groups.iter_mut().enumerate() {
                 g.count = counts[at];
@@ -136,20 +138,20 @@ fn compare(
     placement: &Value,
     group: &str,
 ) -> Result<(), String> {
-    let is_system = outcome.plan.job.as_ref().expect("as the table has it").kind == JobType::System;
-    let node = is_system.then(|| placement["node"].as_str().expect("as the table has it"));
+    let is_system = outcome.plan.job.as_ref().expect("the plan has a job").kind == JobType::System;
+    let node = is_system.then(|| placement["node"].as_str().expect("well-formed scoring table"));
     let Some(ours) = first_of(outcome, group, node) else {
         return Err(format!("{}: not placed: {:?}", placement["alloc"], outcome.failed));
     };
     let mut compared = 0;
-    for theirs in placement["scores"].as_array().expect("as the table has it") {
-        let id = theirs["node"].as_str().expect("as the table has it");
+    for theirs in placement["scores"].as_array().expect("well-formed scoring table") {
+        let id = theirs["node"].as_str().expect("well-formed scoring table");
         let seen = ours.metrics.score_meta_data.iter().find(|s| s.node_id.as_str() == id);
         let Some(seen) = seen else { continue };
         compared += 1;
-        let parts = theirs["scores"].as_object().expect("as the table has it");
+        let parts = theirs["scores"].as_object().expect("well-formed scoring table");
         for (part, value) in parts {
-            let value = value.as_f64().expect("as the table has it");
+            let value = value.as_f64().expect("well-formed scoring table");
             let have = seen.scores.get(part.as_str()).copied().unwrap_or(0.0);
             if !near(have, value) {
                 return Err(format!(
@@ -158,7 +160,7 @@ fn compare(
                 ));
             }
         }
-        let norm = theirs["norm_score"].as_f64().expect("as the table has it");
+        let norm = theirs["norm_score"].as_f64().expect("well-formed scoring table");
         if !near(seen.norm_score, norm) {
             return Err(format!(
                 "{} on {id}: score is {}, not {norm}",
@@ -166,26 +168,26 @@ fn compare(
             ));
         }
     }
-    let recorded = placement["scores"].as_array().expect("as the table has it").len();
+    let recorded = placement["scores"].as_array().expect("well-formed scoring table").len();
     if compared == 0 && recorded > 0 && world.nodes.len() <= 5 {
-        return Err(format!("{}: no node was seen by both", placement["alloc"]));
+        return Err(format!("{}: no node was scored by both schedulers", placement["alloc"]));
     }
     Ok(())
 }
 
-/// The world goes on with the recorded choice: where scores are equal, theirs was by chance.
+/// Applies the placement on the recorded node, because the recorded scheduler broke ties randomly.
 fn place_as_recorded(
     world: &mut World,
     outcome: &stead_scheduler::Outcome,
     placement: &Value,
     group: &str,
 ) -> Result<(), String> {
-    let node = placement["node"].as_str().expect("as the table has it");
+    let node = placement["node"].as_str().expect("well-formed scoring table");
     let Some(ours) = first_of(outcome, group, None) else { return Err("nothing placed".into()) };
     let mut alloc = ours.clone();
     alloc.node_id = NodeId::from(node);
     alloc.name =
-        format!("{}.{}", alloc.job_id, placement["alloc"].as_str().expect("as the table has it"));
+        format!("{}.{}", alloc.job_id, placement["alloc"].as_str().expect("well-formed scoring table"));
     alloc.id = AllocId::from(format!("{}-{}", alloc.id, alloc.name));
     let mut one = outcome.clone();
     one.plan.deployment = None;
@@ -199,25 +201,25 @@ fn place_as_recorded(
     Ok(())
 }
 
-/// A series of failures, each replaced at once: the waits.
+/// Checks the reschedule delays of a series of immediate failures.
 fn waits(case: &Value) -> Result<(), String> {
-    let number = |key: &str| case["input"][key].as_i64().expect("as the table has it");
+    let number = |key: &str| case["input"][key].as_i64().expect("well-formed scoring table");
     let policy = ReschedulePolicy {
         delay: Nanos::from_secs(number("delay_s")),
         max_delay: Nanos::from_secs(number("max_delay_s")),
         delay_function: case["input"]["delay_function"]
             .as_str()
-            .expect("as the table has it")
+            .expect("well-formed scoring table")
             .into(),
         unlimited: true,
         ..ReschedulePolicy::default()
     };
     let mut events: Vec<RescheduleEvent> = Vec::new();
     let mut now = Timestamp(1_700_000_000_000_000_000);
-    for wanted in case["output"]["delays_s"].as_array().expect("as the table has it") {
+    for wanted in case["output"]["delays_s"].as_array().expect("well-formed scoring table") {
         let delay = reschedule::delay(&policy, &events, now);
         if Some(delay.0 / 1_000_000_000) != wanted.as_i64() {
-            return Err(format!("wait {} is {delay:?}, not {wanted} s", events.len()));
+            return Err(format!("delay {} is {delay:?}, not {wanted} s", events.len()));
         }
         now = now.plus(delay);
         events.push(RescheduleEvent { reschedule_time: now, delay, ..RescheduleEvent::default() });
@@ -228,7 +230,7 @@ fn waits(case: &Value) -> Result<(), String> {
 #[test]
 fn scores_are_as_recorded() {
     oracle::check("scoring", "scheduler", |case| {
-        match case["kind"].as_str().expect("as the table has it") {
+        match case["kind"].as_str().expect("well-formed scoring table") {
             "placement" => Some(placements(case)),
             "reschedule" => Some(waits(case)),
             _ => None,

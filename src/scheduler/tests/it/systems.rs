@@ -1,4 +1,4 @@
-//! System and sysbatch jobs.
+//! Tests of system and sysbatch jobs.
 
 use stead_model::allocation::TaskPhase;
 use stead_model::node::Eligibility;
@@ -67,7 +67,7 @@ fn a_system_job_that_no_node_may_run_says_why_and_starts_on_the_first_that_may()
     assert_eq!(outcome.failed["app"].constraint_filtered["${attr.kernel.name} = windows"], 2);
     world.obey();
     assert!(world.alive("logs").is_empty());
-    assert!(world.run_eval(&outcome.blocked.unwrap()).failed.contains_key("app"), "it still does");
+    assert!(world.run_eval(&outcome.blocked.unwrap()).failed.contains_key("app"), "the evaluation is still blocked");
     let mut other = node("windows", 4000, 4000);
     other.attributes.insert("kernel.name".into(), "windows".into());
     world.add_node(other);
@@ -167,7 +167,7 @@ fn a_sysbatch_job_runs_once_per_node_and_version() {
     }
     assert!(world.run("setup").plan.is_no_op());
     for alloc in world.of_job("setup") {
-        // A sidecar is told to end when the tasks that it served are done.
+        // A sidecar is killed once the main tasks have finished.
         let events = ["Started", "Main Tasks Dead", "Killing", "Terminated", "Killed"];
         let event = |kind: &str| TaskEvent { kind: kind.to_owned(), ..TaskEvent::default() };
         let events = events.map(event).to_vec();
@@ -185,7 +185,7 @@ fn a_sysbatch_job_runs_once_per_node_and_version() {
     }
     world.register(job("setup", JobType::Sysbatch, vec![group("app", 1, 100, 100)]));
     world.run("setup");
-    assert_eq!(world.alive("setup").len(), 2, "what it was before is a change, too");
+    assert_eq!(world.alive("setup").len(), 2, "reverting to an earlier specification is also a change");
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn a_system_job_makes_less_important_ones_go_and_no_more_than_it_needs() {
     let annotations = outcome.plan.annotations.unwrap();
     assert_eq!(annotations.desired_tg_updates["app"].preemptions, 1);
     assert_eq!(world.alive("low").len(), 2);
-    // One that was told to stop still has its room, and makes it soon.
+    // A stopping allocation will free its resources soon, so nothing is preempted.
     let old = world.alive("logs")[0].id.clone();
     world.change(&old, |alloc| alloc.desired_status = DesiredStatus::Stop);
     let outcome = world.run("logs");

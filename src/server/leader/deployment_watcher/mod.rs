@@ -1,16 +1,19 @@
-//! ◆ What a deployment needs: the next step when allocations are healthy, replacements for unhealthy ones, an end
-//! when there is no progress, the way back to the last stable version, promotion.
+//! Deployment watcher: decides when a deployment advances, replaces allocations, promotes, fails or
+//! reverts.
 //!
 //! ```text
-//! running ──all healthy (the scheduler says so)──▶ successful
+//! running ──all healthy (set by the scheduler)──▶ successful
 //!    │ └─canaries healthy, auto_promote──▶ promoted ──▶ running
 //!    ├──no progress by the deadline──────────────┐
-//!    ├──unhealthy, and no deadline is set────────┼──▶ failed ──auto_revert──▶ the job is the last stable version again
+//!    ├──unhealthy, and no deadline is set────────┼──▶ failed ──auto_revert──▶ last stable version
 //!    └──unhealthy, and no replacement is allowed─┘
-//! paused: nothing is done
+//! paused: no action
 //! ```
 //!
-//! Level-triggered: [`look`] says what the present state needs; [`Memory`] keeps what was already done about it.
+//! Level-triggered: [`reconcile`] returns the actions for the current state, and [`WatcherState`]
+//! records the changes that were already handled.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub(crate) mod runner;
 
@@ -24,42 +27,46 @@ use stead_model::{
 };
 use stead_scheduler::reschedule;
 
-/// A deployment and what belongs to it.
+/// A deployment with its allocations and job versions.
 #[derive(Debug)]
 pub struct View<'a> {
     /// The deployment.
     pub deployment: &'a Deployment,
-    /// Its allocations.
+    /// The deployment's allocations.
     pub allocs: Vec<Arc<Allocation>>,
-    /// The kept versions of its job, newest first.
+    /// The retained versions of the job, newest first.
     pub versions: Vec<Arc<Job>>,
 }
 
-/// What was already done about a deployment.
+/// The leader's in-memory progress for one deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Health up to this index led to an evaluation.
+    /// Health changes up to this index have already triggered an evaluation.
     handled: Index,
-    /// By group.
+    /// Progress timers by group.
     waits: BTreeMap<String, Wait>,
 }
 
-/// A wait for progress. It lasts the whole `progress_deadline` from when this leader learns of it. The state has an end by the wall
-/// clock, for people: but neither a clock that is set nor a time in which nobody led is a reason to take a job back.
+/// A progress timer. It runs for the full `progress_deadline` on the monotonic clock, starting when
+/// this leader first observes it.
+///
+/// The wall-clock deadline in the state is for display only: neither a clock change nor a period
+/// without a leader should revert a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Wait {
-    /// The group's deadline and healthy allocations when it began: with others there is another wait.
+    /// The group's stored deadline and healthy count when the timer started. A change restarts the
+    /// timer.
     of: (Timestamp, i64),
     ends: Steady,
 }
 
 impl Memory {
-    /// When to look again though nothing changes.
+    /// Returns the earliest progress deadline.
     pub fn deadline(&self) -> Option<Steady> {
         self.waits.values().map(|wait| wait.ends).min()
     }
 
-    /// What was to be done about health was not done.
+    /// Resets the handled index after an action failed, so that it is retried.
     pub fn forget_handled(&mut self) {
         self.handled = 0;
     }
@@ -75,20 +82,20 @@ impl Memory {
     }
 }
 
-/// What a deployment needs.
+/// An action for the runner.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// The scheduler should look: somebody is healthy.
+    /// An allocation became healthy: create an evaluation.
     Evaluate,
-    /// These failed or are unhealthy and may be replaced; the scheduler should look.
+    /// Mark these failed or unhealthy allocations for rescheduling and create an evaluation.
     Replace(Vec<AllocId>),
-    /// All canaries are healthy.
+    /// All canaries are healthy: promote them.
     Promote,
-    /// It is given up; the job goes back to the version that is given, if one is.
+    /// Fail the deployment, and revert to the given job if there is one.
     Fail(DeploymentStatusUpdate, Option<Box<Job>>),
 }
 
-/// What the deployment needs now.
+/// Returns the actions that the deployment needs now.
 pub fn look(view: &View<'_>, memory: &mut Memory, now: Steady) -> Vec<Action> {
     let deployment = view.deployment;
     match deployment.status {
@@ -135,7 +142,7 @@ fn is_unhealthy(alloc: &Allocation) -> bool {
     alloc.deployment_status.as_ref().is_some_and(|status| status.healthy == Some(false))
 }
 
-/// Unhealthy or failed, not replaced yet and not marked for it.
+/// Whether the allocation is unhealthy or failed, and neither replaced nor marked for rescheduling.
 fn wants_replacement(alloc: &Allocation) -> bool {
     let failed = is_unhealthy(alloc) || alloc.client_status == stead_model::ClientStatus::Failed;
     failed
@@ -144,7 +151,7 @@ fn wants_replacement(alloc: &Allocation) -> bool {
         && !alloc.desired_transition.should_reschedule()
 }
 
-/// Whether the group still owes healthy allocations by a deadline. One that only waits for a promotion does not.
+/// Whether the group is subject to a progress deadline. A group that only awaits promotion is not.
 fn lacks_progress(group: &DeploymentState) -> bool {
     let owes = if group.desired_canaries > 0 && !group.promoted {
         group.healthy_allocs < group.desired_canaries
@@ -173,7 +180,8 @@ fn lost_cause(view: &View<'_>) -> Option<Why> {
     view.allocs.iter().any(|alloc| is_lost(&alloc)).then_some(Why::Unhealthy)
 }
 
-/// Whether attempts are left. A group without a policy waits for the deadline, as a person may still help.
+/// Whether reschedule attempts remain. A group without a policy waits for the deadline, because an
+/// operator may still intervene.
 fn may_be_replaced(alloc: &Allocation) -> bool {
     let Some(policy) = alloc.group().and_then(|group| group.reschedule_policy.as_ref()) else {
         return true;
@@ -214,7 +222,7 @@ fn status(deployment: &Deployment, text: &str) -> DeploymentStatusUpdate {
     }
 }
 
-/// The version to go back to, and the sentence that says so.
+/// Returns the status description and the job to revert to, if any.
 pub fn rollback(
     deployment: &Deployment,
     versions: &[Arc<Job>],
@@ -233,7 +241,7 @@ pub fn rollback(
         status: current.status,
         status_description: current.status_description.clone(),
         stable: current.stable,
-        // A job that was stopped in between is what it was before, and stopped.
+        // A job that was stopped in the meantime is reverted but stays stopped.
         stop: current.stop,
         submit_time: current.submit_time,
         nomad_token_id: current.nomad_token_id.clone(),
@@ -250,7 +258,7 @@ pub fn rollback(
     (format!("{text} - rolling back to job version {}", stable.version), Some(back))
 }
 
-/// Whether all canaries are healthy and every group that has some wants to be promoted by itself.
+/// Whether all canaries are healthy and every group with canaries has `auto_promote`.
 fn may_promote(view: &View<'_>) -> bool {
     let mut with_canaries = view
         .deployment
@@ -368,7 +376,7 @@ mod tests {
         assert!(look(&view, &mut memory, NOW).is_empty());
         let due = memory.deadline().unwrap();
         let actions = look(&view, &mut memory, due);
-        assert!(look(&view, &mut Memory::default(), due).is_empty(), "a new leader waits anew");
+        assert!(look(&view, &mut Memory::default(), due).is_empty(), "a new leader restarts the timer");
         let [Action::Fail(update, Some(back))] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(
             update.status_description,

@@ -1,4 +1,4 @@
-//! ◇ The loop of deployments.
+//! The deployment watcher's loop.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -14,29 +14,29 @@ use crate::Server;
 use crate::error::ServerError;
 use crate::leader::event_loop;
 
-/// What the loop is told.
+/// An input of the loop.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A deployment may need something.
+    /// A deployment may need an action.
     Look(DeploymentId),
-    /// What it needed was seen to.
+    /// The deployment's actions succeeded.
     Done(DeploymentId),
-    /// It was not.
+    /// One of the deployment's actions failed.
     Failed(DeploymentId),
 }
 
-/// The loop.
+/// State of the deployment watcher's loop.
 pub(crate) struct Rollouts {
     memory: HashMap<DeploymentId, Memory>,
     due: BTreeSet<(Steady, DeploymentId)>,
-    /// Those whose needs are being seen to: they are looked at again when that is done.
+    /// Deployments with actions in flight. They are reconciled again when the actions finish.
     busy: HashSet<DeploymentId>,
     mailbox: mpsc::Sender<Event>,
     tasks: Tasks,
     server: Server,
 }
 
-/// Runs the loop: looks at the deployments it is told of, and at those whose deadline passed.
+/// Runs the loop, which reconciles a deployment when it is notified or a deadline passes.
 pub(crate) async fn run(
     server: Server,
     tasks: Tasks,
@@ -123,14 +123,14 @@ impl Rollouts {
             let mut is_done = true;
             for action in actions {
                 if let Err(error) = perform(&server, &deployment, action).await {
-                    tracing::warn!(deployment = %deployment.id, %error, "a deployment could not be seen to");
+                    tracing::warn!(deployment = %deployment.id, %error, "failed to update deployment");
                     is_done = false;
                 }
             }
             let id = deployment.id;
             let event = if is_done { Event::Done(id) } else { Event::Failed(id) };
             if is_done || event_loop::pause(&stop).await {
-                // The loop may have ended.
+                // The loop may have exited.
                 let _ended = mailbox.send(event).await.is_err();
             }
         });

@@ -1,15 +1,17 @@
-//! ◆ What leaves a node that is drained, and when.
+//! Node drainer: decides which allocations migrate off a draining node, and when.
 //!
 //! ```text
-//! drained node ──▶ service groups: as many at once as `migrate.max_parallel` allows, the next when
-//!    │             replacements are healthy
-//!    │        ──▶ batch: may finish
-//!    │        ──▶ system: last, when nothing else is left; never if they are ignored
-//!    ├──deadline──▶ all that is left at once
-//!    └──nothing left──▶ complete: the node stays ineligible
+//! draining node ──▶ service: up to `migrate.max_parallel` at once, then more as
+//!    │              replacements become healthy
+//!    │          ──▶ batch: allowed to finish
+//!    │          ──▶ system: last, when nothing else remains; never if ignored
+//!    ├──deadline──▶ all remaining allocations at once
+//!    └──nothing left──▶ complete; the node stays ineligible
 //! ```
 //!
-//! Level-triggered: [`look`] says what the present state needs.
+//! Level-triggered: [`reconcile`] returns the step for the current state.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub(crate) mod runner;
 
@@ -19,26 +21,26 @@ use std::sync::Arc;
 use stead_model::job::JobType;
 use stead_model::{AllocId, Allocation, JobKey, Node, NodeId, Timestamp};
 
-/// What the drainer looks at.
+/// The state that the drainer reads.
 pub trait View {
-    /// The node's allocations that are not ended.
+    /// Returns the node's allocations that are not client-terminal.
     fn on_node(&self, id: &NodeId) -> Vec<Arc<Allocation>>;
-    /// A job's allocations that are not ended.
+    /// Returns the job's non-terminal allocations.
     fn of_job(&self, key: &JobKey) -> Vec<Arc<Allocation>>;
-    /// How many a group of a job should have; none when there is no such group any more.
+    /// Returns the desired count of a group, or `None` if the group no longer exists.
     fn count(&self, key: &JobKey, group: &str) -> Option<i64>;
 }
 
-/// What a drain needs.
+/// The next changes for all draining nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Step {
-    /// Allocations that move now.
+    /// Allocations to migrate now.
     pub migrate: BTreeSet<AllocId>,
-    /// Nodes whose drain is done.
+    /// Nodes whose drain is complete.
     pub complete: BTreeSet<NodeId>,
 }
 
-/// What the drained among `nodes` need now.
+/// Computes the next step for the draining nodes among `nodes`.
 pub fn look(nodes: &[Arc<Node>], view: &dyn View, now: Timestamp) -> Step {
     let mut step = Step::default();
     let mut groups: BTreeMap<(JobKey, String), Vec<Arc<Allocation>>> = BTreeMap::new();
@@ -59,7 +61,7 @@ pub fn look(nodes: &[Arc<Node>], view: &dyn View, now: Timestamp) -> Step {
     step
 }
 
-/// When to look again though nothing changes.
+/// Returns the next drain deadline after `now`.
 pub fn deadline(nodes: &[Arc<Node>], now: Timestamp) -> Option<Timestamp> {
     let ends = nodes.iter().filter_map(|node| force_deadline(node));
     ends.filter(|end| *end > now).min()
@@ -74,12 +76,12 @@ fn force_deadline(node: &Node) -> Option<Timestamp> {
     }
 }
 
-/// What is left on a node.
+/// The allocations that remain on a draining node.
 #[derive(Default)]
 struct Rest {
     at_once: Vec<Arc<Allocation>>,
     in_turn: Vec<Arc<Allocation>>,
-    /// Batch and system allocations that may go on, and such that are leaving already.
+    /// Number of batch and system allocations that may keep running, plus those already stopping.
     others: usize,
 }
 
@@ -122,7 +124,7 @@ impl Rest {
     }
 }
 
-/// Those of a group that may move now, so that enough healthy ones stay.
+/// Returns the allocations of a group that can migrate now while enough healthy ones remain.
 fn in_turn(
     key: &JobKey,
     group: &str,
@@ -136,7 +138,7 @@ fn in_turn(
         .map_or(1, |migrate| migrate.max_parallel.max(1));
     let all = view.of_job(key);
     let leaves = |alloc: &Allocation| draining.iter().any(|one| one.id == alloc.id);
-    // One that came a moment ago runs, but nobody knows yet how well.
+    // A new allocation is running, but its health is not yet determined.
     let is_proven = |alloc: &Allocation| {
         let judged = alloc.deployment_status.as_ref().is_some_and(|one| one.healthy.is_some());
         let is_watched = alloc.group().is_some_and(|group| {
@@ -154,12 +156,12 @@ fn in_turn(
     };
     let healthy = i64::try_from(all.iter().filter(stays).count()).unwrap_or(i64::MAX);
     let may_go = usize::try_from(healthy - (count - parallel)).unwrap_or(0);
-    // One that is not healthy serves nobody and need not wait for its turn.
+    // Unhealthy allocations serve no traffic, so they migrate immediately.
     let (well, ill): (Vec<_>, Vec<_>) = draining.iter().partition(|alloc| is_healthy(alloc));
     well.into_iter().take(may_go).chain(ill).map(|alloc| alloc.id.clone()).collect()
 }
 
-/// Whether it serves somebody: healthy in its deployment or migration, or running and not judged yet.
+/// Whether the allocation is marked healthy, or is running with undetermined health.
 fn is_healthy(alloc: &Allocation) -> bool {
     let judged = alloc.deployment_status.as_ref().and_then(|status| status.healthy);
     judged.unwrap_or(alloc.client_status == stead_model::ClientStatus::Running)
@@ -250,7 +252,7 @@ mod tests {
         assert_eq!(look(&[node(60)], &Fake(all.clone()), NOW), Step::default());
         let new = alloc("d", "m", JobType::Service);
         all.push(Arc::new(Allocation { deployment_status: None, ..Allocation::clone(&new) }));
-        assert_eq!(look(&[node(60)], &Fake(all.clone()), NOW), Step::default(), "how is it?");
+        assert_eq!(look(&[node(60)], &Fake(all.clone()), NOW), Step::default(), "the replacement's health is undetermined");
         all.pop();
         all.push(new);
         assert_eq!(look(&[node(60)], &Fake(all), NOW).migrate.len(), 1);
@@ -266,7 +268,7 @@ mod tests {
         let here = ["a", "b", "c"].map(|id| young(id, "n"));
         assert_eq!(look(&[node(60)], &Fake(here.to_vec()), NOW).migrate.len(), 1);
         let apart = vec![young("a", "n"), young("b", "n"), young("c", "m")];
-        assert_eq!(look(&[node(60)], &Fake(apart), NOW), Step::default(), "how is the third?");
+        assert_eq!(look(&[node(60)], &Fake(apart), NOW), Step::default(), "the third allocation's health is undetermined");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! ◇ The loop of drains.
+//! The drainer's loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,14 +31,15 @@ impl View for State {
     }
 }
 
-/// Runs the loop: whenever something changed while a node is drained, and at the drains' deadlines.
+/// Runs the drainer after each change while a node is draining, and at drain deadlines.
 pub(crate) async fn run(
     server: Server,
     tasks: Tasks,
     (again, hints): (mpsc::Sender<()>, mpsc::Receiver<()>),
     flags: Arc<Flags>,
 ) {
-    // While a step is being made the state is not looked at: it would ask for the same step again.
+    // Skip reconciling while a step is in flight, because the old state would produce the same step
+    // again.
     let busy = Arc::new(AtomicBool::new(false));
     let turn = |_: Vec<()>, now: Timestamp| {
         let state = server.state();
@@ -56,7 +57,7 @@ pub(crate) async fn run(
             let stop = tasks.stop_token();
             tasks.spawn("drain", async move {
                 if let Err(error) = perform(&server, &state, step).await {
-                    tracing::warn!(%error, "a drain could not go on");
+                    tracing::warn!(%error, "failed to advance node drain");
                     event_loop::pause(&stop).await;
                 }
                 busy.store(false, Ordering::Release);

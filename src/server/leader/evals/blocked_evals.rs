@@ -1,50 +1,52 @@
-//! ◆ Evaluations that wait for room.
+//! Tracks evaluations that are blocked on capacity.
 //!
 //! ```text
-//! blocked eval ──▶ waits: by the classes of nodes that were feasible
-//!                    │ a node of such a class changes, or something on one ends ──▶ back to the broker
-//!                    │ a newer one of its job waits                            ──▶ cancelled
-//!                    │ everything of its job found a place                     ──▶ forgotten
+//! blocked eval ──▶ waits on the node classes that were feasible
+//!                    │ such a node changes, or an allocation on it stops ──▶ back to the broker
+//!                    │ a newer evaluation of the job blocks              ──▶ cancelled
+//!                    │ the job is fully placed                           ──▶ dropped
 //! ```
 //!
-//! Room that appeared between the snapshot a scheduler looked at and the moment its evaluation arrives here is not
-//! missed: the index at which each class last gained room is kept.
+//! The index at which each class last gained capacity is recorded, so capacity freed between the
+//! scheduler's snapshot and the evaluation's arrival is not missed.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use stead_model::{EvalId, EvalTrigger, Evaluation, Index, JobKey, Nanos, Timestamp};
 
-/// How long one waits that could not be placed for too many conflicts.
+/// Delay before retrying an evaluation that exhausted its plan attempts.
 const RETRY_CONFLICTS: Nanos = Nanos::from_secs(60);
 
-/// What is asked for.
+/// An action for the runner.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// There may be room: look again.
+    /// Capacity may be available: enqueue the evaluation again.
     Unblock(Arc<Evaluation>),
-    /// A newer one of the job waits.
+    /// A newer evaluation of the job is blocked.
     Cancel(EvalId),
 }
 
 #[derive(Debug)]
 struct Waiting {
     eval: Arc<Evaluation>,
-    /// For those that failed by conflicts: when they are looked at again.
+    /// Retry time of an evaluation that was blocked by plan conflicts.
     retry: Option<Timestamp>,
 }
 
-/// All that wait: at most one for each job.
+/// The blocked evaluations, at most one per job.
 #[derive(Debug, Default)]
 pub struct Blocked {
     jobs: HashMap<JobKey, Waiting>,
-    /// When each class last gained room.
+    /// Index at which each class last gained capacity.
     gained: HashMap<String, Index>,
     gained_any: Index,
 }
 
 impl Blocked {
-    /// `eval` waits for room.
+    /// Starts tracking a blocked evaluation.
     pub fn block(&mut self, eval: Arc<Evaluation>, now: Timestamp) -> Vec<Action> {
         let key = eval.job_key();
         let mut actions = Vec::new();
@@ -67,7 +69,7 @@ impl Blocked {
         actions
     }
 
-    /// Whether a class that matters gained room after the scheduler had looked.
+    /// Whether a usable class gained capacity after the scheduler's snapshot.
     fn missed_room(&self, eval: &Evaluation) -> bool {
         let newer = |index: &Index| *index > eval.snapshot_index;
         if !newer(&self.gained_any) {
@@ -76,7 +78,7 @@ impl Blocked {
         self.gained.iter().any(|(class, index)| newer(index) && may_use(eval, class))
     }
 
-    /// Nodes of `class` may have gained room at `index`.
+    /// Records that nodes of `class` may have gained capacity at `index`.
     pub fn gain(&mut self, class: &str, index: Index) -> Vec<Action> {
         self.gained_any = self.gained_any.max(index);
         match self.gained.get_mut(class) {
@@ -92,7 +94,7 @@ impl Blocked {
         self.unblock(found)
     }
 
-    /// Looks at all again; after settings changed.
+    /// Unblocks all evaluations, for example after a configuration change.
     pub fn gain_all(&mut self) -> Vec<Action> {
         let all = self.jobs.keys().cloned().collect();
         self.unblock(all)
@@ -104,30 +106,30 @@ impl Blocked {
         taken.map(|waiting| Action::Unblock(waiting.eval)).collect()
     }
 
-    /// Everything of the job has a place, or the job is gone.
+    /// Stops tracking a job that is fully placed or deleted.
     pub fn forget(&mut self, key: &JobKey) {
         self.jobs.remove(key);
     }
 
-    /// Time passed.
+    /// Unblocks the evaluations whose retry time has passed.
     pub fn tick(&mut self, now: Timestamp) -> Vec<Action> {
         let due = |waiting: &Waiting| waiting.retry.is_some_and(|at| at <= now);
         let keys = self.jobs.iter().filter(|(_, w)| due(w)).map(|(key, _)| key.clone()).collect();
         self.unblock(keys)
     }
 
-    /// When [`Blocked::tick`] should be called next.
+    /// Returns the time at which [`Self::tick`] is next due.
     pub fn deadline(&self) -> Option<Timestamp> {
         self.jobs.values().filter_map(|waiting| waiting.retry).min()
     }
 
-    /// How many wait.
+    /// Returns the number of blocked evaluations.
     pub fn count(&self) -> usize {
         self.jobs.len()
     }
 }
 
-/// A class that was not there when the scheduler looked may do as well.
+/// A class that the scheduler has not seen is assumed to be feasible.
 fn may_use(eval: &Evaluation, class: &str) -> bool {
     eval.escaped_computed_class || eval.class_eligibility.get(class).copied().unwrap_or(true)
 }

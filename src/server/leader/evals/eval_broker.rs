@@ -1,17 +1,20 @@
-//! ◆ Which evaluation a worker gets next.
+//! The evaluation broker: queues evaluations and hands them to workers.
 //!
 //! ```text
 //!              wait_until in the future ┌─────────┐ due
 //! pending eval ────────────────────────▶│ delayed │─────┐
 //!      │                                └─────────┘     ▼
-//!      ├ nothing of its job under way ─────────────▶ ready ──deliver──▶ unacked ──ack──▶ gone
+//!      ├ no eval of its job in flight ─────────────▶ ready ──deliver──▶ unacked ──ack──▶ done
 //!      │                                              ▲  ▲                │
-//!      └ else ──▶ waiting ──the one before is acked───┘  └─── nack ───────┤ at most 3 times, then
-//!                 (older ones are cancelled)                 or too late  └──────▶ failed
+//!      └ else ──▶ waiting ──previous eval is acked────┘  └─── nack ───────┤ at most 3 times, then
+//!                 (older ones are cancelled)                 or timeout   └──────▶ failed
 //! ```
 //!
-//! One evaluation of a job is under way at any time. Ready ones go by priority, then by age. The broker lives on the
-//! leader and is made anew from the state when leadership changes.
+//! At most one evaluation per job is in flight. Ready evaluations are ordered by priority, then by
+//! age. The broker exists only on the leader and is rebuilt from the state after a leadership
+//! change.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -20,35 +23,35 @@ use std::sync::Arc;
 use stead_model::hash::HashMap;
 use stead_model::{EvalId, Evaluation, Index, JobKey, Nanos, Timestamp};
 
-/// How long a worker may take.
+/// Time after which an unacknowledged delivery is nacked.
 const NACK_AFTER: Nanos = Nanos::from_secs(60);
-/// How often an evaluation is given to a worker.
+/// Maximum number of deliveries of one evaluation.
 const DELIVERY_LIMIT: u32 = 3;
-/// The wait before an evaluation is given to a worker again: the first time …
+/// Delay before the first redelivery.
 const FIRST_RETRY: Nanos = Nanos::from_secs(1);
-/// … and later.
+/// Delay before later redeliveries.
 const LATER_RETRY: Nanos = Nanos::from_secs(20);
 
-/// A worker that waits for an evaluation.
+/// ID of a worker that waits for an evaluation.
 pub type WaiterId = u64;
 
-/// What the broker asks for.
+/// An action for the runner.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Give the evaluation to the worker.
+    /// Hand the evaluation to the worker.
     Deliver(WaiterId, Delivery),
-    /// A newer evaluation of the same job takes its place.
+    /// Cancel the evaluation, which a newer one of the same job supersedes.
     Cancel(EvalId),
-    /// No worker came to terms with it.
+    /// Fail the evaluation, which reached the delivery limit.
     Fail(Arc<Evaluation>),
 }
 
-/// An evaluation in a worker's hands.
+/// An evaluation that was handed to a worker.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Delivery {
     /// The evaluation.
     pub eval: Arc<Evaluation>,
-    /// Which delivery this is: an answer to an earlier one counts for nothing.
+    /// Identifies this delivery. Acks and nacks with an older token are ignored.
     pub token: u64,
 }
 
@@ -60,19 +63,19 @@ struct Unacked {
     deadline: Timestamp,
 }
 
-/// The broker.
+/// State of the evaluation broker.
 #[derive(Debug, Default)]
 pub struct EvalBroker {
     evals: HashMap<EvalId, Arc<Evaluation>>,
     ready: BTreeSet<Rank>,
     delayed: BTreeSet<(Timestamp, EvalId)>,
     unacked: HashMap<EvalId, Unacked>,
-    /// The evaluation of a job that is ready or unacked.
+    /// The ready or unacked evaluation of each job.
     under_way: HashMap<JobKey, EvalId>,
-    /// Others of the job, newest last.
+    /// The other evaluations of each job, newest last.
     waiting: HashMap<JobKey, BTreeSet<(Index, EvalId)>>,
     deliveries: HashMap<EvalId, u32>,
-    /// What came back while it was unacked.
+    /// Evaluations that were enqueued again while unacked.
     again: HashMap<EvalId, Arc<Evaluation>>,
     waiters: VecDeque<WaiterId>,
     paused: bool,
@@ -80,11 +83,11 @@ pub struct EvalBroker {
 }
 
 impl EvalBroker {
-    /// Takes an evaluation in. One that is known already is not taken twice.
+    /// Adds an evaluation. Duplicates are ignored.
     pub fn enqueue(&mut self, eval: Arc<Evaluation>, now: Timestamp) -> Vec<Action> {
         let id = eval.id.clone();
         if self.unacked.contains_key(&id) {
-            // It came back (it waited for room, and there is some) before its worker said it was done with it.
+            // The evaluation blocked and was unblocked again before its worker acked it.
             self.again.insert(id, eval);
             return Vec::new();
         }
@@ -100,7 +103,7 @@ impl EvalBroker {
         self.deliver(now)
     }
 
-    /// Makes it ready, unless another of its job is under way.
+    /// Marks the evaluation ready, unless another one of its job is in flight.
     fn admit(&mut self, eval: &Arc<Evaluation>) {
         let key = eval.job_key();
         if self.under_way.contains_key(&key) {
@@ -112,13 +115,13 @@ impl EvalBroker {
         self.ready.insert(rank(eval));
     }
 
-    /// A worker asks for an evaluation.
+    /// Registers a worker that waits for an evaluation.
     pub fn dequeue(&mut self, waiter: WaiterId, now: Timestamp) -> Vec<Action> {
         self.waiters.push_back(waiter);
         self.deliver(now)
     }
 
-    /// The worker dealt with it.
+    /// Acknowledges a delivery as processed.
     pub fn ack(&mut self, id: &EvalId, token: u64, now: Timestamp) -> Vec<Action> {
         if self.unacked.get(id).is_none_or(|unacked| unacked.token != token) {
             return Vec::new();
@@ -140,7 +143,7 @@ impl EvalBroker {
         actions
     }
 
-    /// The newest that waits for this job becomes ready; the others saw less than it will.
+    /// Readies the job's newest waiting evaluation and cancels the older ones, which it supersedes.
     fn next_of(&mut self, key: &JobKey) -> Vec<Action> {
         let Some(mut waiting) = self.waiting.remove(key) else { return Vec::new() };
         let Some((_, newest)) = waiting.pop_last() else { return Vec::new() };
@@ -151,7 +154,7 @@ impl EvalBroker {
         old.filter(|id| self.evals.remove(id).is_some()).map(Action::Cancel).collect()
     }
 
-    /// The worker could not deal with it.
+    /// Returns a delivery that the worker failed to process.
     pub fn nack(&mut self, id: &EvalId, token: u64, now: Timestamp) -> Vec<Action> {
         if self.unacked.get(id).is_none_or(|unacked| unacked.token != token) {
             return Vec::new();
@@ -159,7 +162,8 @@ impl EvalBroker {
         self.give_back(id, now)
     }
 
-    /// The worker dealt with it, but nothing could be written. That is nobody's fault, and counts as no delivery.
+    /// Returns a delivery whose result could not be committed. This does not count towards the
+    /// delivery limit.
     pub fn postpone(&mut self, id: &EvalId, token: u64, now: Timestamp) {
         if self.unacked.get(id).is_none_or(|unacked| unacked.token != token) {
             return;
@@ -185,7 +189,7 @@ impl EvalBroker {
         Vec::new()
     }
 
-    /// Time passed: what was delayed is due, and workers that took too long lost what they had.
+    /// Readies the delayed evaluations that are due, and nacks deliveries that timed out.
     pub fn tick(&mut self, now: Timestamp) -> Vec<Action> {
         let late: Vec<EvalId> = self
             .unacked
@@ -197,7 +201,8 @@ impl EvalBroker {
         while let Some((at, id)) = self.delayed.first().cloned().filter(|(at, _)| *at <= now) {
             self.delayed.remove(&(at, id.clone()));
             let Some(eval) = self.evals.get(&id).cloned() else { continue };
-            // One that was given back is still its job's: nothing else of the job ran meanwhile.
+            // A nacked evaluation keeps its job's slot, so no other evaluation of the job ran in
+            // between.
             if self.under_way.get(&eval.job_key()) == Some(&id) {
                 self.ready.insert(rank(&eval));
             } else {
@@ -208,12 +213,12 @@ impl EvalBroker {
         actions
     }
 
-    /// Nothing is delivered until the broker goes on.
+    /// Suspends deliveries until [`Self::go_on`].
     pub fn pause(&mut self) {
         self.paused = true;
     }
 
-    /// Delivers again.
+    /// Resumes deliveries.
     pub fn go_on(&mut self, now: Timestamp) -> Vec<Action> {
         self.paused = false;
         self.deliver(now)
@@ -237,14 +242,14 @@ impl EvalBroker {
         actions
     }
 
-    /// When [`EvalBroker::tick`] should be called next.
+    /// Returns the time at which [`Self::tick`] is next due.
     pub fn deadline(&self) -> Option<Timestamp> {
         let late = self.unacked.values().map(|unacked| unacked.deadline).min();
         let due = self.delayed.first().map(|(at, _)| *at);
         late.into_iter().chain(due).min()
     }
 
-    /// Evaluations that are ready, in workers' hands, waiting for one of their job, and waiting for a time.
+    /// Returns the numbers of ready, unacked, waiting and delayed evaluations.
     pub fn counts(&self) -> [usize; 4] {
         let waiting = self.waiting.values().map(BTreeSet::len).sum();
         [self.ready.len(), self.unacked.len(), waiting, self.delayed.len()]
@@ -332,7 +337,7 @@ mod tests {
         for _ in 0..2 {
             let token = delivered(&actions)[0].1;
             assert!(broker.nack(&"a".into(), token, now).is_empty());
-            assert!(broker.nack(&"a".into(), token, now).is_empty(), "an old token counts nothing");
+            assert!(broker.nack(&"a".into(), token, now).is_empty(), "a stale token is ignored");
             now = broker.deadline().unwrap();
             broker.dequeue(1, now);
             actions = broker.tick(now);

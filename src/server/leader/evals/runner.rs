@@ -1,4 +1,4 @@
-//! ◇ The loop of evaluations: the broker and those that wait for room, one behind the other.
+//! The evaluation loop, which runs the broker and the blocked evaluations tracker.
 
 use std::sync::Arc;
 
@@ -13,53 +13,53 @@ use super::eval_broker::{self, Delivery, EvalBroker, WaiterId};
 use crate::leader::event_loop;
 use crate::{Server, now};
 
-/// The wait before what no worker came to terms with is looked at again …
+/// Minimum delay before the follow-up of a failed evaluation.
 const FOLLOW_UP: Nanos = Nanos::from_secs(60);
-/// … and how many seconds more at most, by chance.
+/// Maximum random addition to that delay, in seconds.
 const FOLLOW_UP_SPREAD: u32 = 300;
 
-/// What the loop is told.
+/// An input of the loop.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// An evaluation is new or changed.
+    /// An evaluation was created or changed.
     Eval(Arc<Evaluation>),
-    /// A worker waits.
+    /// A worker is waiting for an evaluation.
     Dequeue(WaiterId),
-    /// A worker dealt with its evaluation.
+    /// A worker processed its evaluation.
     Ack(EvalId, u64),
-    /// A worker could not.
+    /// A worker failed to process its evaluation.
     Nack(EvalId, u64),
-    /// What it decided could not be written.
+    /// A worker's result could not be committed.
     Postpone(EvalId, u64),
-    /// Nodes of a class may have gained room.
+    /// Nodes of a class may have gained capacity.
     Gained(String, Index),
-    /// A job is gone.
+    /// A job was purged.
     Purged(JobKey),
-    /// The scheduler's settings changed.
+    /// The scheduler configuration changed.
     Settings {
-        /// Whether evaluations wait.
+        /// Whether the broker is paused.
         paused: bool,
     },
-    /// How many are there?
+    /// A request for the queue lengths.
     Count(oneshot::Sender<Queues>),
 }
 
-/// How many evaluations are where.
+/// Queue lengths of the evaluation broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Queues {
-    /// A worker may take them.
+    /// Ready for a worker.
     pub ready: usize,
-    /// A worker has them.
+    /// Being processed by a worker.
     pub unacked: usize,
-    /// They wait for another of their job.
+    /// Waiting for another evaluation of the same job.
     pub pending: usize,
-    /// They wait for a time.
+    /// Delayed until a future time.
     pub waiting: usize,
-    /// They wait for room.
+    /// Blocked on capacity.
     pub blocked: usize,
 }
 
-/// The loop.
+/// State of the evaluation loop.
 pub(crate) struct Evals {
     broker: EvalBroker,
     blocked: Blocked,
@@ -69,7 +69,7 @@ pub(crate) struct Evals {
 }
 
 impl Evals {
-    /// A loop for these workers; what the state knows is taken in first.
+    /// Creates the loop and enqueues the non-terminal evaluations from the state.
     pub(crate) fn new(server: Server, tasks: Tasks, workers: Vec<mpsc::Sender<Delivery>>) -> Self {
         let mut evals = Self {
             broker: EvalBroker::default(),
@@ -85,7 +85,7 @@ impl Evals {
         for eval in state.evals().filter(|eval| !eval.is_terminal()) {
             evals.take(Event::Eval(Arc::clone(eval)), now());
         }
-        // What nodes gained while nobody led is known to nobody.
+        // Capacity changes during the election were not tracked, so unblock everything.
         let woken = evals.blocked.gain_all();
         evals.unblock(woken, now());
         evals
@@ -128,7 +128,7 @@ impl Evals {
                 let [ready, unacked, pending, waiting] = self.broker.counts();
                 let blocked = self.blocked.count();
                 let queues = Queues { ready, unacked, pending, waiting, blocked };
-                // Who asked may have gone away.
+                // The caller may have been cancelled.
                 let _gone = answer.send(queues).is_err();
             }
             Event::Settings { paused: true } => self.broker.pause(),
@@ -176,11 +176,12 @@ impl Evals {
             match action {
                 eval_broker::Action::Deliver(waiter, delivery) => {
                     let worker = usize::try_from(waiter).ok().and_then(|at| self.workers.get(at));
-                    // A worker asks once and has room for the answer; one that ended is told to stop, as this is.
+                    // A worker has one request outstanding and a free slot for the reply, so this
+                    // fails only during shutdown.
                     if let Some(worker) = worker
                         && worker.try_send(delivery).is_err()
                     {
-                        tracing::warn!("a worker that asked for an evaluation is gone");
+                        tracing::warn!("failed to deliver evaluation: the worker has exited");
                     }
                 }
                 eval_broker::Action::Cancel(id) => cancelled.push(id),
@@ -208,7 +209,7 @@ impl Evals {
         }
     }
 
-    /// Marks it failed and looks again later.
+    /// Marks the evaluation failed and schedules a follow-up.
     fn fail(&self, eval: &Evaluation) {
         let now = now();
         let mut chance = Sequence::new(stead_sys::ids::random_u64());
@@ -231,23 +232,23 @@ impl Evals {
             modify_time: now,
             ..eval.clone()
         };
-        tracing::warn!(eval = %eval.id, job = %eval.job_id, "no worker came to terms with an evaluation");
+        tracing::warn!(eval = %eval.id, job = %eval.job_id, "evaluation reached its delivery limit");
         self.propose("fail", Intent::UpsertEvals(vec![failed, next]));
     }
 
-    /// Proposes beside the loop, which must not wait for itself.
+    /// Proposes from a separate task. The proposal notifies this loop, so awaiting it here could
+    /// deadlock.
     fn propose(&self, name: &str, intent: Intent) {
         let (server, stop) = (self.server.clone(), self.tasks.stop_token());
         self.tasks.spawn(name, async move {
             let proposed = event_loop::persevere(&stop, || server.propose(intent.clone())).await;
             if let Err(error) = proposed {
-                tracing::warn!(%error, "evaluations could not be updated");
+                tracing::warn!(%error, "failed to update evaluations");
             }
         });
     }
 }
 
-/// Runs the loop.
 pub(crate) async fn run(mut evals: Evals, mailbox: mpsc::Receiver<Event>) {
     let stop = evals.tasks.stop_token();
     event_loop::drive(mailbox, stop, |events, now| evals.turn(events, now)).await;

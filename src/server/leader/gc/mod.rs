@@ -1,7 +1,9 @@
-//! ◆ What can be forgotten.
+//! Garbage collection: decides which objects can be deleted.
 //!
-//! Nothing is forgotten that something else still stands on: an evaluation goes with its allocations, a job when all its
-//! evaluations go, a node when it runs nothing.
+//! An object is retained while another depends on it. An evaluation is deleted with its
+//! allocations, a job with all its evaluations, and a node once it has no running allocations.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub(crate) mod runner;
 
@@ -16,22 +18,22 @@ use stead_model::{
 };
 use stead_state::{Intent, State};
 
-/// For how long things that are over are kept.
+/// Retention periods of terminal objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Thresholds {
     /// Evaluations and their allocations.
     pub eval: Nanos,
     /// Evaluations of batch jobs and their allocations.
     pub batch_eval: Nanos,
-    /// Jobs that are dead, since they were submitted.
+    /// Dead jobs, measured from their submission.
     pub job: Nanos,
     /// Nodes that are down.
     pub node: Nanos,
-    /// Deployments that have ended.
+    /// Terminal deployments.
     pub deployment: Nanos,
-    /// Tokens that have ended.
+    /// Expired ACL tokens.
     pub token: Nanos,
-    /// Root keys that nobody needs, since they were made.
+    /// Unused root keys, measured from their creation.
     pub root_key: Nanos,
 }
 
@@ -50,7 +52,7 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    /// Everything that is over.
+    /// Zero retention, for a forced collection.
     pub const FORCE: Self = Self {
         eval: Nanos::ZERO,
         batch_eval: Nanos::ZERO,
@@ -62,7 +64,7 @@ impl Thresholds {
     };
 }
 
-/// What can be forgotten at a time.
+/// The objects to delete in one pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Garbage {
     evals: BTreeSet<EvalId>,
@@ -73,12 +75,12 @@ pub struct Garbage {
 }
 
 impl Garbage {
-    /// Whether there is none.
+    /// Whether there is nothing to delete.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The command that forgets it.
+    /// Converts into the operation that deletes the objects.
     pub fn intent(self) -> Intent {
         Intent::Collect {
             evals: self.evals.into_iter().collect(),
@@ -90,7 +92,7 @@ impl Garbage {
     }
 }
 
-/// What can be forgotten now.
+/// Finds the objects that can be deleted at `now`.
 pub fn garbage(state: &State, keep: &Thresholds, now: Timestamp) -> Garbage {
     let mut found = Garbage::default();
     jobs(state, keep, now, &mut found);
@@ -114,14 +116,14 @@ pub fn garbage(state: &State, keep: &Thresholds, now: Timestamp) -> Garbage {
     found
 }
 
-/// The accessors of tokens that ended long ago.
+/// Returns the accessor IDs of tokens that expired at least `retention` ago.
 pub fn ended_tokens(state: &State, keep: Nanos, now: Timestamp) -> Vec<String> {
     let is_over =
         |token: &&Arc<AclToken>| token.is_over(now) && is_old(token.expiration_time, keep, now);
     state.acl_tokens().filter(is_over).map(|token| token.accessor_id.clone()).collect()
 }
 
-/// Root keys that seal nothing and have signed nothing that is still good.
+/// Returns the inactive root keys that encrypt no variable and have signed no valid token.
 pub fn unneeded_keys(state: &State) -> impl Iterator<Item = &Arc<RootKey>> {
     state.root_keys().filter(|key| {
         key.state == RootKeyState::Inactive
@@ -130,7 +132,7 @@ pub fn unneeded_keys(state: &State) -> impl Iterator<Item = &Arc<RootKey>> {
     })
 }
 
-/// Those of them that were made long ago.
+/// Returns the unneeded root keys that were created at least `retention` ago.
 pub fn old_keys(state: &State, keep: Nanos, now: Timestamp) -> Vec<KeyId> {
     let old = unneeded_keys(state).filter(|key| is_old(key.create_time, keep, now));
     old.map(|key| key.id.clone()).collect()
@@ -140,7 +142,7 @@ fn is_old(since: Timestamp, keep: Nanos, now: Timestamp) -> bool {
     now.since(since) >= keep
 }
 
-/// Dead jobs with all that is theirs.
+/// Collects dead jobs with their evaluations, allocations and deployments.
 fn jobs(state: &State, keep: &Thresholds, now: Timestamp, found: &mut Garbage) {
     let over = |job: &&Arc<Job>| {
         job.status == JobStatus::Dead
@@ -177,7 +179,8 @@ fn evals(state: &State, keep: &Thresholds, now: Timestamp, found: &mut Garbage) 
             continue;
         }
         let allocs: Vec<&Arc<Allocation>> = state.allocs_by_eval(&eval.id).collect();
-        // What a batch job has done in this version says that it need not be done again.
+        // Retain the allocations of a batch job's current version, or the scheduler would run them
+        // again.
         let counts = |alloc: &&&Arc<Allocation>| {
             is_batch
                 && job.is_some_and(|job| {
@@ -203,7 +206,7 @@ fn eval_is_over(eval: &Evaluation, keep: Nanos, now: Timestamp) -> bool {
     eval.is_terminal() && is_old(eval.modify_time, keep, now)
 }
 
-/// Whether an allocation tells nothing any more: it ended, and nobody will replace it.
+/// Whether the allocation is terminal, old enough and will not be rescheduled.
 fn alloc_is_over(alloc: &Allocation, job: Option<&Arc<Job>>, keep: Nanos, now: Timestamp) -> bool {
     let runs = matches!(
         alloc.client_status,

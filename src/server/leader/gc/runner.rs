@@ -1,4 +1,5 @@
-//! ◇ The loop of garbage: looks from time to time while something is over, and sleeps when nothing is.
+//! The garbage collection loop. Runs periodically while terminal objects exist, and sleeps
+//! otherwise.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,6 @@ use crate::Server;
 use crate::error::ServerError;
 use crate::leader::{Flags, event_loop};
 
-/// Runs the loop.
 pub(crate) async fn run(
     server: Server,
     tasks: Tasks,
@@ -28,7 +28,7 @@ pub(crate) async fn run(
             let (server, keep) = (server.clone(), server.inner.config.keep);
             tasks.spawn("collect", async move {
                 if let Err(error) = server.collect(&keep).await {
-                    tracing::warn!(%error, "garbage could not be collected");
+                    tracing::warn!(%error, "garbage collection failed");
                 }
             });
         }
@@ -41,7 +41,7 @@ pub(crate) async fn run(
     event_loop::drive(hints, tasks.stop_token(), turn).await;
 }
 
-/// Whether there is anything that will be garbage some day without anything else happening.
+/// Whether any object will become garbage through the passage of time alone.
 fn is_any_over(state: &Arc<State>) -> bool {
     state.evals().any(|eval| eval.is_terminal())
         || state.nodes().any(|node| node.status == NodeStatus::Down)
@@ -51,7 +51,7 @@ fn is_any_over(state: &Arc<State>) -> bool {
 }
 
 impl Server {
-    /// Forgets what is over for longer than `keep` says.
+    /// Deletes the objects that have been terminal for longer than their threshold.
     pub(crate) async fn collect(&self, keep: &Thresholds) -> Result<(), ServerError> {
         let (state, now) = (self.state(), crate::now());
         let tokens = ended_tokens(&state, keep.token, now);
@@ -62,16 +62,18 @@ impl Server {
         if !found.is_empty() {
             self.propose(found.intent()).await?;
         }
-        // Last: one that is needed again meanwhile is refused, and keeps nothing else from being forgotten.
+        // Remove keys last: removing a key that is in use again fails, and that must not block the
+        // rest.
         for key in old_keys(&state, keep.root_key, now) {
             self.remove_root_key(&key).await?;
         }
         Ok(())
     }
 
-    /// Forgets everything that is over, at once.
+    /// Deletes all terminal objects immediately.
     pub async fn force_collect(&self) -> Result<(), ServerError> {
-        // What was only kept by something that went in the first round goes in the next ones.
+        // Objects that were retained only by something deleted in one pass are collected in the
+        // next.
         for _ in 0..3 {
             self.collect(&Thresholds::FORCE).await?;
         }

@@ -1,9 +1,11 @@
-//! ◆ Which nodes are heard of.
+//! Tracks node heartbeat deadlines.
 //!
 //! ```text
-//! registered or heard ──▶ alive until ttl + grace ──nothing heard──▶ missed (the server marks it down)
-//!                             ▲ until failover_ttl: after a change of leader, or after this one overslept or had no quorum
+//! registration or heartbeat ──▶ alive until ttl + grace ──no heartbeat──▶ missed (marked down)
+//!                                   ▲ failover_ttl instead: after a leader change, a stall or a loss of quorum
 //! ```
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub(crate) mod runner;
 
@@ -12,16 +14,16 @@ use std::collections::{BTreeSet, HashMap};
 use stead_model::{Nanos, NodeId, Timestamp};
 use stead_scheduler::rng::Sequence;
 
-/// How often nodes must be heard of.
+/// Heartbeat timing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// The least time between two heartbeats of a node.
+    /// Minimum heartbeat TTL.
     pub min_ttl: Nanos,
-    /// Heartbeats a second that the servers take of all nodes together.
+    /// Target for the total heartbeat rate of all nodes, per second.
     pub max_per_second: u32,
-    /// How much later than promised a heartbeat may come.
+    /// Extra time allowed after the TTL.
     pub grace: Nanos,
-    /// How long nodes have after a new leader took over.
+    /// TTL granted to every node after a leader change.
     pub failover_ttl: Nanos,
 }
 
@@ -31,14 +33,15 @@ impl Default for Pace {
             min_ttl: Nanos::from_secs(10),
             max_per_second: 50,
             grace: Nanos::from_secs(10),
-            // Nodes of a cluster of a thousand are heard of within 50 s; what ran beside a lost leader waits for this.
+            // A thousand nodes all heartbeat within 50 s. This also delays the replacement of
+            // allocations that ran on a lost leader's host.
             failover_ttl: Nanos::from_secs(60),
         }
     }
 }
 
 impl Pace {
-    /// The same where there are so many nodes that they are heard of more seldom.
+    /// Returns the configuration with `failover_ttl` extended to fit a cluster of this many nodes.
     #[must_use]
     pub fn of(self, nodes: usize) -> Self {
         let nodes = i64::try_from(nodes).unwrap_or(i64::MAX);
@@ -48,10 +51,10 @@ impl Pace {
     }
 }
 
-/// No busy machine wakes a loop so late.
+/// A tick that is late by more than this indicates a suspend or a clock change rather than load.
 const OVERSLEPT: Nanos = Nanos::from_secs(2);
 
-/// The nodes that are heard of, each with the time by which it must be heard again.
+/// Heartbeat deadlines of all live nodes.
 #[derive(Debug)]
 pub struct Heartbeats {
     pace: Pace,
@@ -63,19 +66,19 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// Nobody yet.
+    /// Creates an empty tracker.
     pub fn new(pace: Pace, seed: u64) -> Self {
         let seed = Sequence::new(seed);
         Self { pace, due: BTreeSet::new(), nodes: HashMap::new(), seed, ticked: Timestamp::NEVER }
     }
 
-    /// A new leader knows this node from the state; it has some time to report.
+    /// Grants the node the failover TTL. A new leader calls this for each node in the state.
     pub fn expect(&mut self, node: NodeId, now: Timestamp) {
         self.set(node, now.plus(self.pace.failover_ttl));
     }
 
-    /// The node was heard of. Returns how long it has until it must be heard again: the more nodes, the longer, and
-    /// a little by chance, so that they do not all come at once.
+    /// Records a heartbeat and returns the next TTL. The TTL grows with the number of nodes, and is
+    /// jittered to spread the heartbeats out.
     pub fn heard(&mut self, node: NodeId, now: Timestamp) -> Nanos {
         let nodes = i64::try_from(self.nodes.len()).unwrap_or(i64::MAX);
         let spread =
@@ -87,14 +90,16 @@ impl Heartbeats {
         ttl
     }
 
-    /// What became of it when it was missed is not settled: it is missed again after a while, unless it was heard of meanwhile.
+    /// Reports a missed node again after `wait`, unless it heartbeats first. Used while its status
+    /// change is not final.
     pub fn expect_within(&mut self, node: NodeId, wait: Nanos, now: Timestamp) {
         if !self.nodes.contains_key(&node) {
             self.set(node, now.plus(wait));
         }
     }
 
-    /// This server could not hear of anybody, so it knows as little of the nodes as a new leader does.
+    /// Grants every node the failover TTL, after a period in which this server could not receive
+    /// heartbeats.
     pub fn excuse(&mut self, now: Timestamp) {
         let nodes: Vec<NodeId> = self.nodes.keys().cloned().collect();
         for node in nodes {
@@ -109,17 +114,18 @@ impl Heartbeats {
         self.due.insert((at, node));
     }
 
-    /// The node is not expected any more: it is down already, or gone.
+    /// Stops tracking a node that is down or deleted.
     pub fn forget(&mut self, node: &NodeId) {
         if let Some(at) = self.nodes.remove(node) {
             self.due.remove(&(at, node.clone()));
         }
     }
 
-    /// Nodes that were not heard of in time.
+    /// Returns the nodes that missed their deadline.
     ///
-    /// When it is called much later than asked for, it was this server that was away: the machine slept, or its clock
-    /// was set. One that was set back would put off all that is due.
+    /// A very late tick means that this server was suspended or its clock was changed, so all
+    /// deadlines are reset instead. The same applies when the clock jumps backwards, which would
+    /// otherwise postpone every deadline.
     pub fn tick(&mut self, now: Timestamp) -> Vec<NodeId> {
         let is_set_back = std::mem::replace(&mut self.ticked, now).since(now) > OVERSLEPT;
         if is_set_back || self.deadline().is_some_and(|due| now.since(due) > OVERSLEPT) {
@@ -133,7 +139,7 @@ impl Heartbeats {
         missed
     }
 
-    /// When [`Heartbeats::tick`] should be called next.
+    /// Returns the time at which [`Self::tick`] is next due.
     pub fn deadline(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, _)| *at)
     }
@@ -171,7 +177,7 @@ mod tests {
         assert_eq!(beats.tick(due), ["a".into()]);
         beats.heard("a".into(), due);
         beats.expect_within("a".into(), Nanos::from_secs(1), due);
-        assert!(beats.tick(due.plus(Nanos::from_secs(2))).is_empty(), "it came back");
+        assert!(beats.tick(due.plus(Nanos::from_secs(2))).is_empty(), "the node reconnected");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! ◇ The loop of nodes: who is heard of, and what happens to one that is not.
+//! The heartbeat loop: tracks heartbeats and marks nodes that miss them as down or disconnected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,29 +15,29 @@ use super::Heartbeats;
 use crate::Server;
 use crate::leader::event_loop;
 
-/// What the loop is told.
+/// An input of the loop.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A node was heard of; how long has it until the next time?
+    /// A node sent a heartbeat. The reply is its next TTL.
     Heard(NodeId, oneshot::Sender<Nanos>),
-    /// A node is new, changed (and how it is now) or gone.
+    /// A node was added or changed, with its current status, or was deleted.
     Changed(NodeId, Option<NodeStatus>),
-    /// It was missed, and is to be looked at again after this.
+    /// A missed node must be checked again after this delay.
     Unsettled(NodeId, Nanos),
-    /// It was missed while this server had no quorum: no node can tell such a leader anything.
+    /// A node was missed while this server had no quorum and could not accept heartbeats.
     Unheard(NodeId),
 }
 
-/// The wait before what could not be written is tried again.
+/// Delay before retrying a failed status update.
 const AGAIN: Nanos = Nanos::from_secs(1);
 
-/// How often servers look whether a node that is away still has something to come back for.
+/// Interval for checking whether a disconnected node still has allocations that may reconnect.
 const AWAY: Nanos = Nanos::from_secs(30);
 
-/// How long the other servers may take to say that this one leads them.
+/// Timeout for confirming leadership with a quorum.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Runs the loop. What the state knows of has some time to report.
+/// Runs the loop. Nodes that are already in the state start with the failover TTL.
 pub(crate) async fn run(
     server: Server,
     tasks: Tasks,
@@ -49,7 +49,8 @@ pub(crate) async fn run(
     for node in server.state().nodes() {
         match node.status {
             NodeStatus::Ready | NodeStatus::Disconnected => beats.expect(node.id.clone(), start),
-            // Of a snapshot. Whoever is still there knows these servers and tells soon.
+            // Restored from a snapshot. A node that still exists knows these servers and will
+            // report soon.
             NodeStatus::Initializing => drop(beats.heard(node.id.clone(), start)),
             NodeStatus::Down => {}
         }
@@ -59,7 +60,7 @@ pub(crate) async fn run(
         for event in events {
             match event {
                 Event::Heard(node, answer) => {
-                    // Who asked may have gone away.
+                    // The caller may have been cancelled.
                     let _gone = answer.send(beats.heard(node, now)).is_err();
                 }
                 Event::Changed(node, None | Some(NodeStatus::Down)) => beats.forget(&node),
@@ -70,10 +71,10 @@ pub(crate) async fn run(
                 Event::Unsettled(node, wait) => beats.expect_within(node, wait, now),
                 Event::Unheard(node) => {
                     beats.expect(node, now);
-                    // Each of them is told of, and once is enough.
+                    // Every missed node produces this event, but one reset is enough.
                     if now.since(excused) > AGAIN {
                         tracing::info!(
-                            "this server had no quorum, so it cannot have heard of its nodes: they have time again"
+                            "resetting node heartbeat deadlines after a loss of quorum"
                         );
                         excused = now;
                         beats.excuse(now);
@@ -84,7 +85,8 @@ pub(crate) async fn run(
         for node in beats.tick(now) {
             let (server, again) = (server.clone(), again.clone());
             tasks.spawn("missed", async move {
-                // An answer that comes only when the others are there again says nothing of the time before.
+                // A late confirmation would not prove that this server had a quorum when the
+                // heartbeat was due.
                 let led = tokio::time::timeout(PATIENCE, server.raft().is_newest()).await;
                 let news = if led == Ok(true) {
                     missed(&server, &node).await.map(|wait| Event::Unsettled(node, wait))
@@ -92,7 +94,7 @@ pub(crate) async fn run(
                     Some(Event::Unheard(node))
                 };
                 if let Some(news) = news {
-                    // The loop may have ended.
+                    // The loop may have exited.
                     let _ended = again.send(news).await.is_err();
                 }
             });
@@ -102,8 +104,8 @@ pub(crate) async fn run(
     event_loop::drive(mailbox, tasks.stop_token(), turn).await;
 }
 
-/// A node was not heard of in time: it is down, or away for as long as one of its allocations may wait. Returns when to look at it
-/// again if that is not settled.
+/// Marks a missed node as down, or as disconnected while one of its allocations may reconnect.
+/// Returns the delay until the next check, if one is needed.
 async fn missed(server: &Server, id: &NodeId) -> Option<Nanos> {
     let state = server.state();
     let node = state.node(id).filter(|node| node.status != NodeStatus::Down)?;
@@ -115,14 +117,14 @@ async fn missed(server: &Server, id: &NodeId) -> Option<Nanos> {
     let event = NodeEvent::new("Cluster", "Node heartbeat missed");
     let evals = Server::node_evals(&state, id, EvalTrigger::NodeUpdate);
     let intent = Intent::UpdateNodeStatus { node: id.clone(), status, event: Some(event), evals };
-    tracing::warn!(node = %id, name = %node.name, ?status, "a node was not heard of");
+    tracing::warn!(node = %id, name = %node.name, ?status, "node missed its heartbeat");
     let error = server.propose(intent).await.err()?;
-    tracing::warn!(node = %id, %error, "a node could not be marked as away");
+    tracing::warn!(node = %id, %error, "failed to update the status of a node that missed its heartbeat");
     error.may_pass().then_some(AGAIN)
 }
 
 fn may_come_back(state: &State, node: &Node) -> bool {
-    // Of a system job every node has its own: there is nothing to wait for.
+    // System allocations are never replaced on another node, so there is nothing to wait for.
     let is_replaced = |job: &Arc<Job>| matches!(job.kind, JobType::Service | JobType::Batch);
     let waits = |alloc: &&Arc<Allocation>| {
         !alloc.is_terminal()

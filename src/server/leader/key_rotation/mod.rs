@@ -1,8 +1,11 @@
-//! ◆ What is to be done with root keys: the first is made, a new one takes over from time to time, and what was sealed with
-//! one that is to be retired is sealed again.
+//! Root key rotation: decides when to create the first key, rotate, and re-encrypt the variables of
+//! rekeying keys.
 //!
-//! A new key is published half a period before it takes over, so that everybody who checks tokens knows it by then. Old ones
-//! stay for as long as something needs them: tokens that they signed are good for as long as their tasks run.
+//! A new key is published half a period before it becomes active, so that token verifiers have
+//! fetched it by then. Old keys are retained while they are needed, because their tokens are valid
+//! for as long as the tasks run.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub(crate) mod runner;
 
@@ -11,22 +14,22 @@ use std::sync::Arc;
 use stead_model::{KeyId, Nanos, RootKeyState, SealedVariable, Timestamp};
 use stead_state::State;
 
-/// What is to be done next.
+/// The next action of the rotation loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// There is none yet.
+    /// No key exists yet: create one.
     MakeFirst,
-    /// The active one grows old: make its successor, which takes over then.
+    /// The active key is ageing: create a successor that becomes active at this time.
     Prepublish(Timestamp),
-    /// Its time has come.
+    /// A prepublished key has reached its publish time.
     Activate(KeyId),
-    /// Something is sealed with keys that are to be retired.
+    /// Some variables are encrypted with a rekeying key.
     SealAgain,
-    /// Nothing until then.
+    /// Nothing to do until this time.
     Sleep(Option<Timestamp>),
 }
 
-/// Decides. `every`: for how long a key is active; never ending when that is zero.
+/// Returns the next step. `interval` is the rotation period, and zero disables rotation.
 pub(crate) fn next(state: &State, every: Nanos, now: Timestamp) -> Step {
     let Some(active) = state.active_root_key() else { return Step::MakeFirst };
     let waiting = state.root_keys().filter(|key| key.state == RootKeyState::Prepublished);
@@ -45,11 +48,11 @@ pub(crate) fn next(state: &State, every: Nanos, now: Timestamp) -> Step {
     }
     let half = Nanos(every.0 / 2);
     let early = active.create_time.max(active.publish_time).plus(half);
-    // A server that was off for long gives others their time all the same.
+    // Count from now, so that verifiers get the full notice even after a long outage.
     if early <= now { Step::Prepublish(now.plus(half)) } else { Step::Sleep(Some(early)) }
 }
 
-/// Variables that are sealed with a key that is to be retired.
+/// Returns the variables that are encrypted with a rekeying key.
 pub(crate) fn retired(state: &State) -> impl Iterator<Item = &Arc<SealedVariable>> {
     state.variables().filter(|variable| {
         let key = state.root_key(&variable.sealed.key_id);

@@ -1,7 +1,7 @@
-//! ◇ The loop of root keys, which does what [`root_keys`](super::root_keys) decides.
+//! The root key rotation loop.
 //!
-//! What is left to do stands in the state, and each turn does one piece of it in one command: whoever leads next goes on
-//! where the last one stopped. Asleep when there is nothing to do.
+//! All pending work is derived from the state, and each step is a single command, so a new leader
+//! resumes where the previous one stopped.
 
 use stead_model::Nanos;
 use stead_model::root_key::Rotation;
@@ -15,12 +15,11 @@ use crate::error::ServerError;
 use crate::leader::event_loop::sleep_until;
 use crate::{Server, now};
 
-/// Bytes, more or less, that are sealed again in one command: others wait for it.
+/// Approximate number of bytes re-encrypted per command. Bounds the delay for other writes.
 const AT_ONCE: usize = 256 * 1024;
-/// How long after a failure it is tried again.
+/// Delay after a failed step.
 const AGAIN: Nanos = Nanos::from_secs(60);
 
-/// Runs the loop.
 pub(crate) async fn run(server: Server, mut hints: mpsc::Receiver<()>, stop: Stop) {
     while !stop.is_cancelled() {
         let every = server.inner.config.rotate_every;
@@ -29,7 +28,7 @@ pub(crate) async fn run(server: Server, mut hints: mpsc::Receiver<()>, stop: Sto
             step => match perform(&server, step).await {
                 Ok(()) => continue,
                 Err(error) => {
-                    tracing::warn!(%error, "root keys could not be looked after");
+                    tracing::warn!(%error, "root key rotation failed");
                     Some(now().plus(AGAIN))
                 }
             },
@@ -37,7 +36,7 @@ pub(crate) async fn run(server: Server, mut hints: mpsc::Receiver<()>, stop: Sto
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Dropping it loses nothing: the next look sees the newest state.
+            // Cancel-safe: the next iteration reads the latest state.
             hint = hints.recv() => if hint.is_none() { return },
             () = sleep_until(deadline) => {}
         }
@@ -57,7 +56,8 @@ async fn perform(server: &Server, step: Step) -> Result<(), ServerError> {
     server.propose(intent).await.map(drop)
 }
 
-/// Some variables, sealed with the active key. One that cannot be opened does not keep the others from it.
+/// Re-encrypts a batch of variables with the active key. A variable that cannot be decrypted does
+/// not block the others.
 async fn sealed_again(server: &Server) -> Result<Vec<SealedAgain>, ServerError> {
     let active = server.active_root_key().await?;
     let state = server.state();

@@ -1,13 +1,16 @@
-//! ◆ When periodic jobs are launched.
+//! Decides when periodic jobs are launched.
 //!
 //! ```text
-//!              ┌──────────── next time after it ◀───────────┐
-//!  registered ─┴─▶ waits ──its time──▶ due ──▶ launched ─────┤
-//!                    │                  └─ a child still runs, and overlap is prohibited: left out
-//!                    └─stopped, purged, disabled──▶ forgotten
+//!              ┌───────────── next launch time ◀───────────────┐
+//!  registered ─┴─▶ waiting ──launch time──▶ due ──▶ launched ──┤
+//!                    │                       └─ skipped if a child runs and overlap is prohibited
+//!                    └─stopped, purged, disabled──▶ untracked
 //! ```
 //!
-//! Launches that were missed (no server led, or the clock jumped) are made up for by one.
+//! Launches that were missed, because there was no leader or the clock jumped, are coalesced into
+//! one.
+//!
+//! Pure: no I/O, clock or randomness.
 
 pub(crate) mod runner;
 
@@ -17,7 +20,7 @@ use stead_model::policy::PeriodicConfig;
 use stead_model::{Job, JobKey, JobStatus, Timestamp};
 use stead_state::State;
 
-/// The periodic jobs, and when each is launched next.
+/// The periodic jobs with their next launch times.
 #[derive(Debug, Default)]
 pub struct Periodic {
     jobs: BTreeMap<JobKey, Waiting>,
@@ -27,12 +30,12 @@ pub struct Periodic {
 struct Waiting {
     config: PeriodicConfig,
     next: Timestamp,
-    /// The last time that was due, launched or left out.
+    /// The most recent due time, whether it was launched or skipped.
     seen: Timestamp,
 }
 
 impl Periodic {
-    /// Looks at a job again: it may be new, changed, stopped or gone.
+    /// Updates the tracking of a job that may be new, changed, stopped or purged.
     pub fn look(&mut self, state: &State, key: &JobKey) {
         let before = self.jobs.remove(key);
         let Some(job) = state.job(key).filter(|job| is_launched(job)) else { return };
@@ -44,7 +47,7 @@ impl Periodic {
         }
     }
 
-    /// The jobs whose time has come, each with that time. Each is told once.
+    /// Returns the jobs that are due, with their launch times. Each launch is returned once.
     pub fn due(&mut self, now: Timestamp) -> Vec<(JobKey, Timestamp)> {
         let mut due = Vec::new();
         self.jobs.retain(|key, waiting| {
@@ -61,26 +64,26 @@ impl Periodic {
         due
     }
 
-    /// When the next job is due.
+    /// Returns the earliest launch time.
     pub fn deadline(&self) -> Option<Timestamp> {
         self.jobs.values().map(|waiting| waiting.next).min()
     }
 }
 
-/// Whether the clock launches it.
+/// Whether the job is launched on a schedule.
 fn is_launched(job: &Job) -> bool {
     job.periodic.as_ref().is_some_and(|periodic| periodic.enabled)
         && !job.is_stopped()
         && !job.is_parameterized()
 }
 
-/// Whether another launch of the job has come due since the one at `at`.
+/// Whether a later launch has become due since the one at `at`.
 pub fn is_missed(job: &Job, at: Timestamp, now: Timestamp) -> bool {
     let next = job.periodic.as_ref().and_then(|periodic| periodic.next_launch(at));
     next.is_some_and(|next| next <= now)
 }
 
-/// Whether a launch must be left out because an earlier one has not ended.
+/// Whether a launch must be skipped because an earlier child is still running.
 pub fn overlaps(state: &State, job: &Job) -> bool {
     job.periodic.as_ref().is_some_and(|periodic| periodic.prohibit_overlap)
         && state.children(&job.key()).any(|child| child.status != JobStatus::Dead)
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     const MINUTE: i64 = 60_000_000_000;
-    /// A time at which a minute begins.
+    /// A time on a minute boundary.
     const START: i64 = 1_800_000_000_000_000_000;
 
     fn at(minutes: i64) -> Timestamp {
@@ -143,7 +146,7 @@ mod tests {
         assert_eq!(periodic.due(at(1)), []);
         assert_eq!(periodic.due(at(9)), [(key.clone(), at(9))]);
         assert_eq!(periodic.deadline(), Some(at(10)));
-        // A hint that comes before the launch is in the state changes nothing.
+        // A notification that arrives before the launch is committed changes nothing.
         periodic.look(&state, &key);
         assert_eq!(periodic.deadline(), Some(at(10)));
     }
@@ -164,7 +167,7 @@ mod tests {
         periodic.look(&state, &key);
         assert_eq!(periodic.deadline(), Some(at(120)));
         let parent = state.job(&key).cloned().unwrap();
-        assert!(overlaps(&state, &parent), "the child has not ended");
+        assert!(overlaps(&state, &parent), "the child is still running");
 
         register(&mut state, Job { stop: true, ..job("0 * * * *") }, at(61));
         periodic.look(&state, &key);

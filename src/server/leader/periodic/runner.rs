@@ -1,4 +1,4 @@
-//! ◇ The loop of periodic jobs: launches those whose time has come, and sleeps until the next.
+//! The periodic job loop: launches the jobs that are due and sleeps until the next one.
 
 use stead_model::{JobKey, Timestamp};
 use stead_sys::tasks::Tasks;
@@ -8,7 +8,7 @@ use super::{Periodic, is_missed, overlaps};
 use crate::Server;
 use crate::leader::event_loop;
 
-/// Runs the loop. It is told of jobs that may have changed.
+/// Runs the loop. `changed` receives the keys of jobs that may have changed.
 pub(crate) async fn run(server: Server, tasks: Tasks, changed: mpsc::Receiver<JobKey>) {
     let mut periodic = Periodic::default();
     let state = server.state();
@@ -23,7 +23,7 @@ pub(crate) async fn run(server: Server, tasks: Tasks, changed: mpsc::Receiver<Jo
         for (key, at) in periodic.due(now) {
             let Some(job) = state.job(&key).cloned() else { continue };
             if overlaps(&state, &job) {
-                tracing::info!(job = %job.id, "not launched: an earlier launch has not ended");
+                tracing::info!(job = %job.id, "skipping periodic launch: the previous launch is still running");
                 continue;
             }
             let (server, stop) = (server.clone(), tasks.stop_token());
@@ -31,7 +31,8 @@ pub(crate) async fn run(server: Server, tasks: Tasks, changed: mpsc::Receiver<Jo
                 let launch = || async {
                     let state = server.state();
                     let is_wanted = state.job(&job.key()).is_some_and(|now| !now.is_stopped());
-                    // While nothing could be written, its next time may have come: that one is launched then.
+                    // If retries ran past the next launch time, drop this launch in favour of that
+                    // one.
                     if !is_wanted || is_missed(&job, at, crate::now()) || overlaps(&state, &job) {
                         return Ok(());
                     }
@@ -39,7 +40,7 @@ pub(crate) async fn run(server: Server, tasks: Tasks, changed: mpsc::Receiver<Jo
                 };
                 let launched = event_loop::persevere(&stop, launch).await;
                 if let Err(error) = launched {
-                    tracing::warn!(job = %job.id, %error, "periodic job could not be launched");
+                    tracing::warn!(job = %job.id, %error, "failed to launch periodic job");
                 }
             });
         }

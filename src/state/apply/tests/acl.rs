@@ -1,4 +1,4 @@
-//! Policies, roles and tokens.
+//! Tests of ACL policies, roles and tokens.
 
 use stead_model::Nanos;
 use stead_model::acl::{
@@ -73,7 +73,7 @@ fn a_token_has_its_own_policies_and_those_of_its_roles() {
     assert_eq!(names(&world), ["more", "read"]);
     assert_eq!(restored(&world.state), world.state);
 
-    // Its secret is not changed, whatever is sent.
+    // An update cannot change the secret.
     let updated = AclToken { policies: vec!["read".into()], ..token("a", "other") };
     world.ok(Intent::Acl(AclChange::UpdateToken(Box::new(updated))));
     assert_eq!(names(&world), ["read"]);
@@ -93,7 +93,7 @@ fn a_token_ends_when_its_time_is_over() {
     world.ok(add(AclToken { expiration_time: end, ..token("a", "s") }));
     assert!(world.state.access(Some("s"), Timestamp(9)).is_ok());
     let denied = world.state.access(Some("s"), Timestamp(10)).unwrap_err().to_string();
-    assert!(denied.contains("token a ended at"), "{denied}");
+    assert!(denied.contains("token a expired at"), "{denied}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Deployments.
+//! Tests of deployments.
 
 use stead_model::allocation::AllocDeploymentStatus;
 use stead_model::deployment::DeploymentState;

@@ -1,4 +1,4 @@
-//! Jobs, versions, evaluations, scaling.
+//! Tests of jobs, versions, evaluations and scaling.
 
 use serde_json::json;
 use stead_model::JobStatus;
@@ -101,7 +101,7 @@ fn a_stop_is_a_version_and_a_purge_leaves_what_runs() {
     assert!(world.state.job(&key("a")).is_none());
     assert!(world.state.job_summary(&key("a")).is_none());
     assert_eq!(world.alloc("1").job.as_ref().unwrap().version, 0);
-    // Only the version that runs is left, and a new job of that ID does not touch it.
+    // Only the referenced version remains, and a new job with the same ID does not affect it.
     assert_eq!(world.state.versions.len(), 1);
     world.register(changed(&job("a")));
     assert_eq!(world.job("a").version, 0);

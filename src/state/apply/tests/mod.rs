@@ -1,4 +1,4 @@
-//! What commands do, one by one, and what holds after any sequence of them.
+//! Unit and property tests of the state machine, and their shared harness.
 
 mod acl;
 mod deployments;
@@ -22,7 +22,7 @@ use stead_model::{
 use crate::command::{Command, FirstPlan, Intent, Refusal, Reply};
 use crate::{Applied, State, apply};
 
-/// A state and the index of the last command.
+/// A state and the commands applied to it.
 #[derive(Debug, Clone)]
 struct World {
     state: State,
@@ -40,7 +40,7 @@ impl World {
 
     fn apply(&mut self, intent: Intent) -> Applied {
         let time = Timestamp(1_000_000_000 * (i64::try_from(self.log.len()).unwrap() + 1));
-        // As the log has it.
+        // Round-trip through the log encoding.
         let command = Command { time, intent }.detached();
         let text = serde_json::to_string(&command).unwrap();
         let command: Command = serde_json::from_str(&text).unwrap();
@@ -59,12 +59,12 @@ impl World {
     fn refused(&mut self, intent: Intent) -> Refusal {
         let before = dump(&self.state);
         let applied = self.apply(intent);
-        assert_eq!(dump(&self.state), before, "a refused command changed rows");
+        assert_eq!(dump(&self.state), before, "a rejected command changed rows");
         assert!(applied.changes.is_empty() && applied.events.is_empty());
         match applied.reply {
             Reply::Refused(refusal) => refusal,
             Reply::Done | Reply::Job { .. } | Reply::Plan(_) | Reply::Variable(_) => {
-                panic!("not refused")
+                panic!("the command was not rejected")
             }
         }
     }
@@ -200,7 +200,7 @@ fn plan(job: &Arc<Job>, node: &str, place: Vec<Allocation>, stop: Vec<Allocation
     Intent::ApplyPlan { plan: Box::new(plan), preemption_evals: Vec::new(), on_full: Vec::new() }
 }
 
-/// Every row as text.
+/// Returns every row as (table, key, JSON).
 fn dump(state: &State) -> Vec<(&'static str, String, String)> {
     state
         .row_keys()

@@ -1,4 +1,4 @@
-//! Nodes.
+//! Tests of nodes.
 
 use stead_model::node::{DrainStrategy, Eligibility, NodeEvent};
 

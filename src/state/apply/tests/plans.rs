@@ -1,4 +1,4 @@
-//! Plans are believed only as far as they hold.
+//! Tests of plan validation and application.
 
 use stead_model::allocation::AllocStateChange;
 use stead_model::node::Eligibility;
@@ -10,7 +10,7 @@ fn result(applied: &Applied) -> Arc<PlanResult> {
     match &applied.reply {
         Reply::Plan(result) => Arc::clone(result),
         Reply::Done | Reply::Job { .. } | Reply::Variable(_) | Reply::Refused(_) => {
-            panic!("no plan's result")
+            panic!("expected a plan result")
         }
     }
 }
@@ -36,7 +36,7 @@ fn a_placement_is_counted_and_shares_its_job() {
     world.tell("1", ClientStatus::Running);
     let summary = world.state.job_summary(&key("a")).unwrap().summary["web"];
     assert_eq!((summary.starting, summary.running), (1, 1));
-    assert_eq!(world.alloc("1").alloc_modify_index, 4, "a node's word is not a server's");
+    assert_eq!(world.alloc("1").alloc_modify_index, 4, "a client update must not bump alloc_modify_index");
     assert_eq!(world.state.node(&"n".into()).unwrap().last_alloc_update_index, 5);
 }
 
@@ -99,7 +99,7 @@ fn what_waits_for_a_port_is_in_nobody_elses_way() {
     let old = stopped(&world.alloc("1"));
     let new = with_port(alloc("2", &job, "n"), 80);
     assert!(result(&world.ok(plan(&job, "n", vec![new], vec![old]))).is_full());
-    // Until its node has ended the first, both have the port.
+    // Both hold the port until the node has stopped the first.
     assert!(result(&world.ok(plan(&job, "n", vec![alloc("3", &job, "n")], vec![]))).is_full());
     let another = with_port(alloc("4", &job, "n"), 80);
     assert!(!result(&world.ok(plan(&job, "n", vec![another], vec![]))).is_full());
@@ -121,7 +121,7 @@ fn only_ready_nodes_take_allocations() {
         result(&world.ok(intent)).rejected_nodes.get(node).cloned()
     };
     assert_eq!(reject(&mut world, "2", "n"), Some("node is not eligible".into()));
-    assert_eq!(reject(&mut world, "1", "n"), None, "an update in place may stay");
+    assert_eq!(reject(&mut world, "1", "n"), None, "in-place updates are allowed on ineligible nodes");
     assert_eq!(reject(&mut world, "3", "x"), Some("node does not exist".into()));
     world.ok(Intent::UpdateNodeStatus {
         node: "m".into(),
@@ -139,7 +139,7 @@ fn of_an_existing_allocation_the_nodes_own_words_stay() {
     world.place("a", "n", &["1"]);
     let snapshot = world.alloc("1");
     world.tell("1", ClientStatus::Running);
-    // A scheduler that saw it pending.
+    // A plan from a snapshot in which the allocation was still pending.
     world.ok(plan(&job, "n", vec![Allocation::clone(&snapshot)], vec![]));
     assert_eq!(world.alloc("1").client_status, ClientStatus::Running);
     let lost = Allocation {
@@ -229,7 +229,7 @@ fn a_new_job_comes_with_what_was_planned_for_it_or_waits() {
     };
     assert_eq!(register("new", "n"), (EvalStatus::Complete, JobStatus::Running, 1));
     assert_eq!(register("lost", "gone"), (EvalStatus::Pending, JobStatus::Pending, 0));
-    assert_eq!(register("a", "n"), (EvalStatus::Pending, JobStatus::Pending, 0), "it was there");
+    assert_eq!(register("a", "n"), (EvalStatus::Pending, JobStatus::Pending, 0), "the job already existed");
     let job = world.job("new");
     let run = world.alloc("alloc-new").job.clone().unwrap();
     assert_eq!((run.create_index, run.version), (job.create_index, 0));

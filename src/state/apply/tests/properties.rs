@@ -1,4 +1,4 @@
-//! What holds after any sequence of commands.
+//! Invariants that hold after any sequence of commands.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ const JOBS: [&str; 4] = ["a", "b", "a/periodic-1", "a/periodic-2"];
 const NODES: [&str; 2] = ["n", "m"];
 const SERVICES: [&str; 2] = ["api", "web"];
 
-/// A command made of four small numbers and the state; garbage collection only when `collects`.
+/// Derives an operation from four bytes and the state. Purges and garbage collection are generated
+/// only if `collects` is set.
 #[expect(clippy::too_many_lines, reason = "one short arm for each kind of command")]
 fn intent(state: &State, (op, a, b, c): Step, collects: bool, serial: usize) -> Intent {
     let id = JOBS[usize::from(a) % JOBS.len()];
@@ -296,13 +297,13 @@ fn check_counts(state: &State) {
     }
 }
 
-/// The same odd steps every time.
+/// Returns a fixed pseudo-random sequence of steps.
 fn fixed_steps(count: u32) -> Vec<Step> {
     let bytes = |n: u32| n.wrapping_mul(2_654_435_761).to_le_bytes();
     (0..count).map(bytes).map(|[a, b, c, d]| (d, a ^ c, b, c)).collect()
 }
 
-/// A log of many kinds of commands, the same every time.
+/// Returns a deterministic log with many kinds of commands.
 pub(crate) fn random_log(count: u32) -> Vec<Command> {
     let mut world = World::new();
     for (serial, step) in fixed_steps(count).iter().enumerate() {
@@ -382,7 +383,7 @@ proptest! {
             let named: Vec<_> = applied.changes.iter().map(|c| (c.row.table().name(), c.row.text())).collect();
             for key in before.keys().chain(after.keys()) {
                 if before.get(key) != after.get(key) {
-                    prop_assert!(named.contains(key), "{:?} changed unnamed by {:?}", key, world.log.last());
+                    prop_assert!(named.contains(key), "{:?} changed but is not in the changes of {:?}", key, world.log.last());
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! A snapshot in the place of the state.
+//! Tests of snapshot restore.
 
 use super::*;
 use crate::restore::Part;
@@ -17,7 +17,7 @@ fn restore(world: &mut World, from: &State, in_parts_of: usize) -> Applied {
     world.ok(Intent::Restore(Restoration::End { id, parts: number as usize + 1 }))
 }
 
-/// All rows but those of nodes, without what a restoration changes of them.
+/// Returns all rows except nodes, without the fields that a restore changes.
 fn comparable(state: &State) -> Vec<(&'static str, String, serde_json::Value)> {
     let rows = dump(state).into_iter().filter(|(table, ..)| *table != "nodes");
     rows.map(|(table, key, text)| {
@@ -47,7 +47,7 @@ fn the_state_is_what_the_snapshot_says() {
         assert_eq!(world.state.node(&"here".into()).unwrap().status, NodeStatus::Ready);
         for node in saved.nodes() {
             let status = world.state.node(&node.id).unwrap().status;
-            assert_eq!(status, NodeStatus::Initializing, "nobody has heard of it here");
+            assert_eq!(status, NodeStatus::Initializing, "a restored node must not be ready before its first heartbeat");
         }
         assert!(world.state.job(&key("of-before")).is_none());
         assert!(Table::ALL.iter().all(|t| world.state.table_index(*t) == world.state.index()));
@@ -63,7 +63,7 @@ fn until_its_end_nothing_is_different_and_two_do_not_mix() {
         Intent::Restore(Restoration::Rows(Part { id: id.to_owned(), number, rows: Vec::new() }))
     };
     world.ok(begin("a"));
-    assert_eq!(world.state.index(), 90, "all that follows is newer than the snapshot");
+    assert_eq!(world.state.index(), 90, "later changes must be newer than the snapshot");
     world.ok(rows("a", 1));
     assert!(world.state.job(&key("web")).is_some());
     world.refused(rows("a", 3));

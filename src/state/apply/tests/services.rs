@@ -1,4 +1,4 @@
-//! The catalogue: what is in it, until when, and who is told.
+//! Tests of the service catalog and its events.
 
 use stead_model::{CheckStatus, NodeId, Registration, ServiceKey};
 
@@ -10,7 +10,7 @@ fn registration(id: &str) -> Registration {
 }
 
 impl World {
-    /// A node tells of an allocation that runs and offers these services.
+    /// Sends a client update for a running allocation with these services.
     fn offer(&mut self, id: &str, services: Vec<Registration>) -> Applied {
         let told = Allocation {
             client_status: ClientStatus::Running,
@@ -20,7 +20,7 @@ impl World {
         self.ok(Intent::UpdateAllocsFromClient { allocs: vec![told], evals: Vec::new() })
     }
 
-    /// Ids of the catalogue's entries of the service.
+    /// Returns the registration IDs of the service `api`.
     fn listed(&self) -> Vec<String> {
         let allocs = self.state.allocs_by_service(&ServiceKey::new("default", "api"));
         allocs.flat_map(|alloc| alloc.service_registrations()).map(|service| service.id).collect()
@@ -35,7 +35,7 @@ fn running() -> World {
     world
 }
 
-/// Types and keys of the events about services.
+/// Returns the type and key of each service event.
 fn told(applied: &Applied) -> Vec<(&'static str, String)> {
     let services = applied.events.iter().filter(|event| event.topic() == "Service");
     services.map(|event| (event.kind, event.key().to_owned())).collect()
@@ -51,7 +51,7 @@ fn what_is_to_stop_leaves_the_catalogue_with_the_same_command() {
     let applied = world.ok(plan(&job, "n", Vec::new(), vec![stopped(&alloc)]));
     assert_eq!(told(&applied), [("ServiceDeregistration", "s".to_owned())]);
     assert!(world.listed().is_empty());
-    // What its node said before it heard of that changes nothing.
+    // A client update sent before the node saw the stop has no effect.
     world.offer("a", vec![registration("s")]);
     assert!(world.listed().is_empty());
 }

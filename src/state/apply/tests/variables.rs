@@ -1,4 +1,4 @@
-//! Variables, their locks, and the keys they are sealed with.
+//! Tests of variables, locks and root keys.
 
 use proptest::prelude::*;
 use stead_model::root_key::Rotation;
@@ -30,7 +30,7 @@ fn put(at: &str, with: &str, check_index: Option<Index>, lock_id: &str) -> Inten
 }
 
 fn acquire(id: &str) -> Intent {
-    // Commands of these tests are one second apart.
+    // The harness applies commands one second apart.
     let times = (Nanos::from_secs(5), Nanos::from_secs(2));
     let lock =
         VariableLock { id: id.into(), ttl: times.0, lock_delay: times.1, ..Default::default() };
@@ -77,13 +77,13 @@ fn a_lock_runs_out_by_itself_and_is_free_a_little_later() {
     assert!(matches!(world.refused(put("a", "k", None, "")), Refusal::Locked(_)));
     let before = world.state.table_index(Table::Variables);
     let renewed = written(world.ok(change(LockOperation::Renew("me".into()))));
-    assert_eq!(renewed.modify_index, taken.modify_index, "whoever waits for it is not woken");
+    assert_eq!(renewed.modify_index, taken.modify_index, "a renewal must not wake blocking queries");
     assert_eq!(world.state.table_index(Table::Variables), before);
     assert!(written(world.ok(put("a", "k", None, "me"))).lock.is_some());
     assert!(matches!(world.refused(put("a", "k", None, "you")), Refusal::Locked(_)));
     world.ok(Intent::Noop);
     world.ok(Intent::Noop);
-    // Five seconds after it was renewed it has run out, but nobody may take it yet.
+    // Five seconds after the renewal the lock has expired, but the lock delay still applies.
     assert!(matches!(world.refused(put("a", "k", None, "me")), Refusal::Locked(_)));
     assert!(matches!(world.refused(acquire("you")), Refusal::Locked(_)));
     world.ok(put("a", "k", None, ""));
@@ -107,7 +107,7 @@ fn a_prepublished_key_waits_for_its_time() {
     assert_eq!(state(&world, "k"), RootKeyState::Inactive);
 }
 
-/// A command made of three small numbers.
+/// Derives an operation from three bytes.
 fn step(state: &State, (op, a, b): (u8, u8, u8), serial: usize) -> Intent {
     let keys: Vec<KeyId> = state.root_keys().map(|key| key.id.clone()).collect();
     let some_key = keys.get(usize::from(a) % keys.len().max(1)).cloned().unwrap_or_default();
@@ -155,7 +155,7 @@ proptest! {
             prop_assert_eq!(active, usize::from(made));
             prop_assert!(state.variables().all(|v| state.root_key(&v.sealed.key_id).is_some()));
             for key in state.root_keys().filter(|key| key.state == RootKeyState::Rekeying) {
-                prop_assert!(state.is_root_key_used(&key.id), "nothing is left to do for {}", key.id);
+                prop_assert!(state.is_root_key_used(&key.id), "key {} is rekeying but unused", key.id);
             }
             prop_assert_eq!(dump(&restored(state)), dump(state));
         }

@@ -1,4 +1,4 @@
-//! ◆ Numbers out of anything, and lists out of texts.
+//! Sprig's type conversions, splitting and sequences. Pure: no I/O, clock or randomness.
 
 use super::super::text::pieces;
 use super::super::{Function, MAX_ITEMS, Outcome, few, fixed, joined, made, open};
@@ -46,8 +46,8 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// A whole number out of anything; zero where there is none.
-#[expect(clippy::cast_possible_truncation, reason = "as Go converts it")]
+/// Converts any value to an integer, or to 0 if it is not numeric.
+#[expect(clippy::cast_possible_truncation, reason = "matches Go's conversion")]
 pub(super) fn whole(value: &Value) -> i64 {
     match value {
         Value::Bool(value) => i64::from(*value),
@@ -61,8 +61,8 @@ pub(super) fn whole(value: &Value) -> i64 {
     }
 }
 
-/// A number out of anything; zero where there is none.
-#[expect(clippy::cast_precision_loss, reason = "as Go converts it")]
+/// Converts any value to a float, or to 0 if it is not numeric.
+#[expect(clippy::cast_precision_loss, reason = "matches Go's conversion")]
 pub(super) fn float(value: &Value) -> f64 {
     match value {
         Value::Float(value) => *value,
@@ -71,7 +71,7 @@ pub(super) fn float(value: &Value) -> f64 {
     }
 }
 
-/// The numbers from one to before another.
+/// Returns the half-open range from `from` to `to` with the given step.
 fn steps(from: i64, to: i64, step: i64) -> Result<List, String> {
     let count = match step {
         0 => 0,
@@ -81,15 +81,15 @@ fn steps(from: i64, to: i64, step: i64) -> Result<List, String> {
         }
     };
     if count > i128::from(MAX_ITEMS) {
-        return Err(format!("it cannot count more than {MAX_ITEMS}"));
+        return Err(format!("range has more than {MAX_ITEMS} elements"));
     }
-    // What overflows on the way comes out right, since every number itself fits.
+    // Intermediate overflow is harmless, because every result is in range.
     let number = |at: i64| Value::Int(from.wrapping_add(at.wrapping_mul(step)));
     let numbers = (0..i64::try_from(count).unwrap_or(0)).map(number);
     Ok(List::flat(&Int, numbers.collect()))
 }
 
-/// `a$b` as `_0` and `_1`.
+/// Builds a map of the parts with the keys `_0`, `_1` and so on.
 fn numbered(parts: Vec<&str>) -> Outcome {
     let map = Map::new(&Text, &Text);
     for (at, part) in parts.into_iter().enumerate() {

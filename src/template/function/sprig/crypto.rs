@@ -1,4 +1,5 @@
-//! ◆ Passwords and ciphers. What is random in them comes from the seed, so they stay the same from one rendering to the next.
+//! Sprig's password hashing and AES functions. Salts and IVs are derived from the seed, so the
+//! output is stable across renders. Pure: no I/O, clock or randomness.
 
 use aes::Aes256;
 use base64::Engine as _;
@@ -10,7 +11,7 @@ use super::super::encoding::decode;
 use super::super::{Call, Function, Outcome, fixed, made, open};
 use crate::go::Type::{Any, Text};
 
-/// bcrypt's cost, and what a hash costs in steps.
+/// The bcrypt cost factor.
 const COST: u32 = 10;
 const STEPS: usize = 500_000;
 
@@ -39,7 +40,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         ],
         &[],
         Any,
-        |_| Err("templates make no keys and certificates here; keep them in a variable".to_owned()),
+        |_| Err("generating keys and certificates is not supported; hint: store them in a variable".to_owned()),
     ),
 ];
 
@@ -47,7 +48,7 @@ fn hash(call: &mut Call<'_, '_>, at: usize) -> Result<String, String> {
     call.fuel.spend(STEPS)?;
     let salt = half(call.functions.random());
     let parts = bcrypt::hash_with_salt(call.bytes(at), COST, salt);
-    let parts = parts.map_err(|_| "the password cannot be hashed".to_owned())?;
+    let parts = parts.map_err(|_| "failed to hash the password".to_owned())?;
     Ok(parts.format_for_version(bcrypt::Version::TwoA))
 }
 
@@ -55,7 +56,7 @@ fn half(random: [u8; 32]) -> [u8; 16] {
     std::array::from_fn(|at| random[at])
 }
 
-/// A password as a key: cut or filled up with zeros.
+/// Derives the key as sprig does: the password, truncated or zero-padded to 32 bytes.
 fn key(password: &[u8]) -> [u8; 32] {
     std::array::from_fn(|at| password.get(at).copied().unwrap_or(0))
 }
@@ -75,8 +76,8 @@ fn decrypt(call: &mut Call<'_, '_>) -> Outcome {
     if bytes.is_empty() {
         return made("");
     }
-    let (start, hidden) = bytes.split_first_chunk::<16>().ok_or("its text is too short")?;
+    let (start, hidden) = bytes.split_first_chunk::<16>().ok_or("ciphertext is too short")?;
     let cipher = cbc::Decryptor::<Aes256>::new(&key(call.bytes(0)).into(), &(*start).into());
     let shown = cipher.decrypt_padded_vec::<Pkcs7>(hidden);
-    made(shown.map_err(|_| "its text was not encrypted with that password")?)
+    made(shown.map_err(|_| "failed to decrypt: wrong password or corrupt ciphertext")?)
 }

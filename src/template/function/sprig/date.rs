@@ -1,4 +1,4 @@
-//! ◆ Dates and durations.
+//! Sprig's date and duration functions. Pure: no I/O, clock or randomness.
 
 use stead_model::{Nanos, Timestamp, duration};
 
@@ -9,7 +9,7 @@ use crate::go::{Value, parse_int};
 
 const TIME: Type = Type::Object("time.Time");
 
-/// In nanoseconds.
+/// One second in nanoseconds.
 const SECOND: i64 = 1_000_000_000;
 
 pub(in crate::function) const FUNCTIONS: &[Function] = &[
@@ -19,11 +19,11 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
     fixed(&["mustToDate"], &[Text, Text], |call| {
         let parsed = Moment::parse(call.text(0)?, call.text(1)?);
-        parsed.map(Value::object).ok_or_else(|| "its text is no time in that layout".to_owned())
+        parsed.map(Value::object).ok_or_else(|| "argument does not match the time layout".to_owned())
     }),
     fixed(&["unixEpoch"], &[TIME], |call| made(moment(call, 0)?.unix().to_string())),
     fixed(&["must_date_modify", "mustDateModify"], &[Text, TIME], |call| {
-        let added = duration::parse(call.text(0)?).map_err(|_| "its text is no duration")?;
+        let added = duration::parse(call.text(0)?).map_err(|_| "argument is not a valid duration")?;
         moment(call, 1)?.plus(added.0).map(Value::object)
     }),
     fixed(&["ago"], &[Any], |call| {
@@ -41,18 +41,18 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["durationRound"], &[Any], round),
 ];
 
-/// An argument that is a point in time.
+/// Returns an argument that must be a time.
 fn moment(call: &Call<'_, '_>, at: usize) -> Result<Moment, String> {
-    call.value(at).downcast().copied().ok_or_else(|| "its argument is no time".to_owned())
+    call.value(at).downcast().copied().ok_or_else(|| "argument is not a time".to_owned())
 }
 
-/// The nanoseconds since an argument; none if it is no point in time.
+/// Returns the nanoseconds since the first argument, or 0 if it is not a time.
 fn since(call: &mut Call<'_, '_>) -> i64 {
     let now = Moment::of(call.functions.now());
     moment(call, 0).map_or(0, |moment| moment.until(&now))
 }
 
-/// A duration in its largest unit: `3mo`.
+/// Rounds a duration down to its largest unit, such as `3mo`.
 fn round(call: &mut Call<'_, '_>) -> Outcome {
     const UNITS: [(i64, &str); 6] =
         [(31_536_000, "y"), (2_592_000, "mo"), (86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];

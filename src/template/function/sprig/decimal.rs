@@ -1,10 +1,10 @@
-//! ◆ Sums of numbers as people write them: 0.1 and 0.2 make 0.3.
+//! Exact decimal arithmetic, in which 0.1 + 0.2 is 0.3. Pure: no I/O, clock or randomness.
 
 use num_bigint::BigInt;
 
 use crate::go::format_float;
 
-/// A whole number and how many of its digits stand behind the point.
+/// A decimal number: its digits and the number of decimal places.
 struct Decimal {
     digits: BigInt,
     places: u32,

@@ -1,4 +1,5 @@
-//! ◆ Maps from text. `set`, `unset` and the merges change the map that they are given, as in Go.
+//! Sprig's dictionary and JSON functions. As in Go, `set`, `unset` and the merges modify their
+//! argument. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +61,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
     open(&["dig"], &[], Any, dig),
     fixed(&["deepCopy", "mustDeepCopy"], &[Any], |call| match call.value(0) {
-        Value::Absent | Value::Nil => Err("there is nothing to copy".to_owned()),
+        Value::Absent | Value::Nil => Err("cannot copy nil".to_owned()),
         value => copy(call, value),
     }),
     fixed(&["fromJson"], &[Text], |call| {
@@ -82,7 +83,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The entries whose keys are named, or those whose keys are not.
+/// Implements `pick` and `omit`.
 fn choose(call: &Call<'_, '_>, wanted: fn(bool) -> bool) -> Outcome {
     let named: BTreeSet<Key> = call.rest(1).iter().filter_map(Key::of).collect();
     let entries = call.map(0)?.entries().into_iter();
@@ -96,7 +97,7 @@ fn merge_all(call: &mut Call<'_, '_>, wins: Wins) -> Outcome {
     Ok(call.value(0).clone())
 }
 
-/// `dig "a" "b" default dict`
+/// Implements `dig "a" "b" default dict`.
 fn dig(call: &mut Call<'_, '_>) -> Outcome {
     let [keys @ .., default, map] = call.values else {
         return Err("dig needs at least three arguments".to_owned());
@@ -107,7 +108,7 @@ fn dig(call: &mut Call<'_, '_>) -> Outcome {
     let mut value = map.clone();
     for key in keys {
         let Value::Map(map) = &value else {
-            return Err("its keys lead through what is not a map".to_owned());
+            return Err("a key leads through a value that is not a map".to_owned());
         };
         match Key::of(key).and_then(|key| map.get(&key)) {
             Some(inner) => value = inner,

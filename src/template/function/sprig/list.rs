@@ -1,4 +1,5 @@
-//! ◆ Lists. None is changed: each function gives a new one.
+//! Sprig's list functions. They return new lists and never modify their arguments.
+//! Pure: no I/O, clock or randomness.
 
 use super::super::{Call, Function, Outcome, fixed, joined, open};
 use super::{items, list, texts};
@@ -80,7 +81,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["chunk", "mustChunk"], &[Int, Any], |call| {
         let size = usize::try_from(call.whole(0)).unwrap_or(0);
         if size == 0 {
-            return Err("its size must be above zero".to_owned());
+            return Err("chunk size must be positive".to_owned());
         }
         let chunks: Result<Vec<Value>, String> =
             items(call, 1, "chunk")?.chunks(size).map(|part| list(part.iter().cloned())).collect();
@@ -103,7 +104,7 @@ fn holds(call: &mut Call<'_, '_>, all: &[Value], one: &Value) -> Result<bool, St
     Ok(false)
 }
 
-/// A deep copy of a value, whose maps can be changed by themselves.
+/// Returns a deep copy, whose maps can be modified independently.
 pub(super) fn copy(call: &mut Call<'_, '_>, value: &Value) -> Outcome {
     call.fuel.spend(1)?;
     match value {

@@ -1,4 +1,5 @@
-//! ◆ Sums of whole numbers and of decimals, out of anything that can be one.
+//! Sprig's integer and decimal arithmetic. Arguments of any type are coerced.
+//! Pure: no I/O, clock or randomness.
 
 use super::super::{Call, Function, Outcome, fixed, open};
 use super::convert::{float, whole};
@@ -55,7 +56,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["randInt"], &[Int, Int], |call| {
         let (from, to) = (call.whole(0), call.whole(1));
         let range = to.checked_sub(from).filter(|range| *range > 0);
-        let range = range.ok_or("its second number must be above its first")?.unsigned_abs();
+        let range = range.ok_or("the maximum must be greater than the minimum")?.unsigned_abs();
         let random = call.functions.random();
         let number = u64::from_le_bytes(random[..8].try_into().unwrap_or_default()) % range;
         Ok(Value::Int(from.wrapping_add_unsigned(number)))

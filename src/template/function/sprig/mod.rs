@@ -1,4 +1,5 @@
-//! ◆ The functions of sprig that need nothing from outside. Every name has the prefix `sprig_` in templates.
+//! The sprig functions that need no external access. Templates call them with the prefix `sprig_`.
+//! Pure: no I/O, clock or randomness.
 
 mod convert;
 mod crypto;
@@ -32,12 +33,13 @@ pub(super) const TABLES: &[&[Function]] = &[
     crypto::FUNCTIONS,
 ];
 
-/// A value as text, whatever it is.
+/// Formats any value as a string.
 fn shown(value: &Value) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&print(std::slice::from_ref(value))?).into_owned())
 }
 
-/// The items of a list as texts, without those that are nothing; or the one text that a value is.
+/// Converts the non-nil items of a list to strings. Any other non-nil value becomes a single
+/// string.
 fn texts(value: &Value) -> Result<Vec<String>, String> {
     match value {
         Value::List(list) => list.iter().filter(|item| !item.is_nil()).map(shown).collect(),
@@ -46,12 +48,12 @@ fn texts(value: &Value) -> Result<Vec<String>, String> {
     }
 }
 
-/// A list of anything.
+/// Builds a list of arbitrary values.
 fn list(items: impl IntoIterator<Item = Value>) -> Outcome {
     Ok(Value::List(List::new(&Type::Any, items.into_iter().collect())?))
 }
 
-/// The items of an argument that must be a list.
+/// Returns the items of an argument that must be a list.
 fn items<'a>(call: &Call<'a, '_>, at: usize, purpose: &str) -> Result<&'a [Value], String> {
     match call.value(at) {
         Value::List(list) => Ok(list),

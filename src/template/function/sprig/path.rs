@@ -1,4 +1,4 @@
-//! ◆ Paths, as texts.
+//! Sprig's lexical path functions. Pure: no I/O, clock or randomness.
 
 use super::super::{Function, fixed, made};
 use crate::go::Type::Text;
@@ -26,7 +26,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     fixed(&["isAbs", "osIsAbs"], &[Text], |call| Ok(Value::Bool(call.text(0)?.starts_with('/')))),
 ];
 
-/// The shortest path that means the same.
+/// Returns the shortest equivalent path, like Go's `path.Clean`.
 fn clean(path: &str) -> String {
     let root = if path.starts_with('/') { "/" } else { "" };
     let mut parts: Vec<&str> = Vec::new();

@@ -1,4 +1,4 @@
-//! ◆ What a value is, and what stands in for one that is empty.
+//! Sprig's default-value and reflection functions. Pure: no I/O, clock or randomness.
 
 use super::super::{Function, fixed, made, open};
 use crate::go::Type::{self, Any, Bool, Text};

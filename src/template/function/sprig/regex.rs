@@ -1,4 +1,4 @@
-//! ◆ Regular expressions.
+//! Sprig's regular expression functions. Pure: no I/O, clock or randomness.
 
 use super::super::regex::{compile, replace};
 use super::super::{Call, Function, Outcome, few, fixed, made};
@@ -40,7 +40,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// How many are asked for; below zero means all.
+/// Returns the limit argument. A negative value means unlimited.
 fn count(call: &Call<'_, '_>) -> usize {
     usize::try_from(call.whole(2)).unwrap_or(usize::MAX)
 }

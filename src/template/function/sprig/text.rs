@@ -1,4 +1,5 @@
-//! ◆ Texts: cut, wrapped, quoted and in other cases.
+//! Sprig's string functions: case, truncation, wrapping, quoting, hashing and encoding.
+//! Pure: no I/O, clock or randomness.
 
 use adler2::adler32_slice;
 use heck::{ToKebabCase as _, ToSnakeCase as _, ToUpperCamelCase as _};
@@ -106,7 +107,7 @@ pub(in crate::function) const FUNCTIONS: &[Function] = &[
         made(base64::Engine::encode(&base64::prelude::BASE64_STANDARD, call.bytes(0)))
     }),
     fixed(&["b64dec"], &[Text], |call| {
-        // Nomad: what is wrong with the text stands in place of the result.
+        // As in sprig, the error message is returned as the result.
         made(
             decode(&base64::prelude::BASE64_STANDARD, call.bytes(0))
                 .unwrap_or_else(String::into_bytes),
@@ -125,7 +126,7 @@ fn is_no_letter(c: char) -> bool {
     !c.is_alphanumeric() && c != '_'
 }
 
-/// The first letter of each word changed.
+/// Applies `change` to the first letter of each word.
 fn words(text: &str, ends: fn(char) -> bool, change: fn(&str) -> String) -> String {
     let mut is_first = true;
     let letter = |c: char| {
@@ -136,7 +137,7 @@ fn words(text: &str, ends: fn(char) -> bool, change: fn(&str) -> String) -> Stri
     text.chars().map(letter).collect()
 }
 
-/// Texts of all values that are something, with spaces between them.
+/// Formats the non-nil arguments and joins them with spaces.
 fn around(call: &Call<'_, '_>, show: impl Fn(&Value) -> Result<String, String>) -> Outcome {
     let shown: Result<Vec<String>, String> =
         call.values.iter().filter(|value| !value.is_nil()).map(show).collect();
@@ -145,13 +146,13 @@ fn around(call: &Call<'_, '_>, show: impl Fn(&Value) -> Result<String, String>) 
 
 fn indent(call: &Call<'_, '_>) -> Result<String, String> {
     let text = call.text(1)?;
-    let width = usize::try_from(call.whole(0)).map_err(|_| "its width is below zero")?;
+    let width = usize::try_from(call.whole(0)).map_err(|_| "width must not be negative")?;
     check_length(width.saturating_mul(text.matches('\n').count() + 1))?;
     let spaces = " ".repeat(width);
     Ok(format!("{spaces}{}", text.replace('\n', &format!("\n{spaces}"))))
 }
 
-/// A part of a text from about `offset` on, with dots where something is left out.
+/// Abbreviates `text` to `width` characters from about `offset`, marking omissions with ellipses.
 fn abbreviate(text: &str, offset: i64, width: i64) -> Outcome {
     let letters: Vec<char> = text.chars().collect();
     let offset = usize::try_from(offset).unwrap_or(0);
@@ -170,7 +171,7 @@ fn abbreviate(text: &str, offset: i64, width: i64) -> Outcome {
     })
 }
 
-/// What becomes of words that are longer than a line.
+/// Treatment of words that are longer than a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Long {
     Kept,
@@ -206,7 +207,7 @@ fn wrap(text: &str, width: i64, line_end: &str, long: Long) -> Outcome {
     joined(&lines, line_end.as_bytes())
 }
 
-/// The letters in an order that depends on the seed.
+/// Shuffles the characters using the seed.
 fn shuffle(call: &mut Call<'_, '_>) -> Outcome {
     let mut letters: Vec<char> = call.text(0)?.chars().collect();
     call.fuel.spend(letters.len())?;

@@ -1,4 +1,4 @@
-//! ◆ Addresses of the web, in parts.
+//! Sprig's `urlParse` and `urlJoin`. Pure: no I/O, clock or randomness.
 
 use super::super::{Function, Outcome, fixed, made};
 use crate::go::Type::{self, Text};

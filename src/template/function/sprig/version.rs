@@ -1,4 +1,4 @@
-//! ◆ Semantic versions, and constraints on them: `>=1.2 <2 || ~3.1`.
+//! Semantic versions and constraints such as `>=1.2 <2 || ~3.1`. Pure: no I/O, clock or randomness.
 
 use std::cmp::Ordering;
 
@@ -54,13 +54,14 @@ impl Object for Semver {
     }
 }
 
-/// A version, in which no number is left open.
+/// Parses a version with at least one numeric component.
 fn version(text: &str) -> Result<Version, String> {
     let parsed = parse(text).filter(|(_, written)| *written > 0);
     parsed.map(|(version, _)| version).ok_or_else(|| "invalid semantic version".to_owned())
 }
 
-/// A version, and how many of its numbers were written. `v1.2` is 1.2.0, and `x` stands for a number left out.
+/// Parses a version and returns it with the number of explicit components. `v1.2` is 1.2.0, and `x`
+/// is a wildcard.
 fn parse(text: &str) -> Option<(Version, usize)> {
     let text = text.trim();
     let text = text.strip_prefix('v').unwrap_or(text);
@@ -82,7 +83,7 @@ fn parse(text: &str) -> Option<(Version, usize)> {
     (parts.len() <= 3).then_some((version, written))
 }
 
-/// Whether a version fits constraints that all must hold.
+/// Whether `version` satisfies all of the constraints.
 fn fits(constraints: &str, version: &Version) -> Result<bool, String> {
     let improper = || "improper constraint".to_owned();
     if let Some((from, to)) = constraints.split_once(" - ") {
@@ -106,7 +107,7 @@ fn fits(constraints: &str, version: &Version) -> Result<bool, String> {
 
 fn holds(sign: &str, wanted: &str, version: &Version) -> Option<bool> {
     let (wanted, written) = parse(wanted)?;
-    // A version before its release fits only what names one itself.
+    // A prerelease matches only constraints that name a prerelease.
     if !version.pre.is_empty() && wanted.pre.is_empty() {
         return Some(false);
     }

@@ -1,4 +1,4 @@
-//! ◆ Layouts: an example of a time, whose pieces say what stands where.
+//! Tokenizer for Go time layouts. Pure: no I/O, clock or randomness.
 
 pub(super) const MONTHS: [&str; 12] = [
     "January",
@@ -17,7 +17,7 @@ pub(super) const MONTHS: [&str; 12] = [
 pub(super) const DAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-/// What a piece of a layout stands for.
+/// An element of a layout.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Field {
     Year,
@@ -33,19 +33,21 @@ pub(super) enum Field {
     Hour12(Width),
     Minute(Width),
     Second(Width),
-    /// AM, or am.
+    /// The strings for AM and PM.
     Half(&'static str, &'static str),
     Zone,
-    /// Hours from Greenwich, with minutes after them or without. Greenwich itself may be `Z`.
+    /// UTC offset. `minutes` is the separator before the minutes, if they are included. With
+    /// `zulu`, UTC is `Z`.
     Offset {
         minutes: Option<&'static str>,
         zulu: bool,
     },
-    /// Digits after a point or a comma; those that end in nines drop their zeros.
+    /// Fractional seconds: the separator, the number of digits, and whether trailing zeros are
+    /// trimmed.
     Fraction(char, usize, bool),
 }
 
-/// How a number is filled up.
+/// Padding of a number.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Width {
     None,
@@ -63,7 +65,7 @@ impl Width {
     }
 }
 
-/// The pieces of a layout, the longest first where one begins another.
+/// Layout tokens. A token comes before any token that is its prefix.
 pub(super) const PIECES: &[(&str, Field)] = &[
     ("January", Field::MonthName),
     ("Jan", Field::ShortMonthName),
@@ -96,7 +98,7 @@ pub(super) const PIECES: &[(&str, Field)] = &[
     ("Z07", Field::Offset { minutes: None, zulu: true }),
 ];
 
-/// The piece that a layout starts with, and its length.
+/// Returns the token at the start of `layout`, and its length.
 pub(super) fn piece(layout: &str) -> Option<(Field, usize)> {
     let mut chars = layout.chars();
     if let Some(point @ ('.' | ',')) = chars.next()
@@ -106,7 +108,7 @@ pub(super) fn piece(layout: &str) -> Option<(Field, usize)> {
         let is_over = !layout[1 + count..].starts_with(|c: char| c.is_ascii_digit());
         return is_over.then_some((Field::Fraction(point, count, digit == '9'), 1 + count));
     }
-    // `_2006` is an underscore and a year.
+    // `_2006` is an underscore followed by a year.
     let found = PIECES.iter().find(|(text, _)| {
         layout.starts_with(text) && !(*text == "_2" && layout.starts_with("_2006"))
     });

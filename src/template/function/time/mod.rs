@@ -1,4 +1,5 @@
-//! ◆ Points in time, in the layouts that Go writes them by: an example of the time 2006-01-02 15:04:05.
+//! Go's `time.Time` and its layouts, which are written as the reference time 2006-01-02 15:04:05.
+//! Pure: no I/O, clock or randomness.
 
 mod layout;
 mod read;
@@ -23,7 +24,7 @@ pub(super) const FUNCTIONS: &[Function] = &[open(&["timestamp"], &[], Text, |cal
     }
 })];
 
-/// A point in time as somebody somewhere reads it.
+/// A civil time with a UTC offset.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Moment {
     clock: DateTime,
@@ -31,7 +32,7 @@ pub(super) struct Moment {
 }
 
 impl Moment {
-    /// A time in UTC. "Never" is Go's zero time, the first of January of the year one.
+    /// Converts a timestamp to UTC. "Never" becomes Go's zero time, January 1 of year 1.
     pub(super) fn of(time: Timestamp) -> Self {
         let zero = DateTime::constant(1, 1, 1, 0, 0, 0, 0);
         let known = jiff::Timestamp::from_nanosecond(i128::from(time.0)).ok();
@@ -39,12 +40,12 @@ impl Moment {
         Self { clock: clock.unwrap_or(zero), offset: Offset::UTC }
     }
 
-    /// Seconds since 1970.
+    /// Returns Unix seconds.
     pub(super) fn unix(&self) -> i64 {
         self.offset.to_timestamp(self.clock).map_or(0, jiff::Timestamp::as_second)
     }
 
-    /// Nanoseconds from this to another time.
+    /// Returns the nanoseconds from this time to `other`, saturating on overflow.
     pub(super) fn until(&self, other: &Self) -> i64 {
         let nanos = |moment: &Self| {
             moment.offset.to_timestamp(moment.clock).map_or(0, jiff::Timestamp::as_nanosecond)
@@ -53,14 +54,14 @@ impl Moment {
         i64::try_from(between).unwrap_or(if between < 0 { i64::MIN } else { i64::MAX })
     }
 
-    /// This and so many nanoseconds.
+    /// Adds `nanos` nanoseconds.
     pub(super) fn plus(&self, nanos: i64) -> Result<Self, String> {
         let clock = self.clock.checked_add(Span::new().nanoseconds(nanos));
-        let clock = clock.map_err(|_| "the time is out of range".to_owned())?;
+        let clock = clock.map_err(|_| "time is out of range".to_owned())?;
         Ok(Self { clock, ..*self })
     }
 
-    /// It in a layout.
+    /// Formats the time with a Go layout.
     pub(super) fn format(&self, layout: &str) -> String {
         let mut out = String::new();
         let mut rest = layout;
@@ -114,7 +115,7 @@ impl Moment {
         }
     }
 
-    /// Hours from Greenwich, and minutes after what stands between them.
+    /// Formats the UTC offset. If `minutes` is set, it is the separator before the minutes.
     fn zone(&self, minutes: Option<&str>) -> String {
         let seconds = self.offset.seconds();
         let sign = if seconds < 0 { '-' } else { '+' };
@@ -146,13 +147,13 @@ impl Object for Moment {
             "Time" => return Some(Ok(Value::object(*self))),
             "UTC" => {
                 let at = self.offset.to_timestamp(self.clock).map(|at| Offset::UTC.to_datetime(at));
-                let clock = at.map_err(|_| "the time is out of range".to_owned());
+                let clock = at.map_err(|_| "time is out of range".to_owned());
                 return Some(clock.map(|clock| Value::object(Self { clock, offset: Offset::UTC })));
             }
             "Format" => {
                 return Some(match arguments {
                     [Value::Text(layout)] => made(self.format(&String::from_utf8_lossy(layout))),
-                    _ => Err("Format takes a layout".to_owned()),
+                    _ => Err("Format expects one layout string".to_owned()),
                 });
             }
             _ => return None,

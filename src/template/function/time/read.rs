@@ -1,4 +1,4 @@
-//! ◆ Texts to times.
+//! Parses times with Go layouts. Pure: no I/O, clock or randomness.
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
@@ -7,7 +7,7 @@ use super::Moment;
 use super::layout::{DAYS, Field, MONTHS, Width, piece};
 
 impl Moment {
-    /// The time that a text tells in a layout.
+    /// Parses `text` according to `layout`.
     pub(in crate::function) fn parse(layout: &str, text: &str) -> Option<Self> {
         let mut read = Reading { rest: text, ..Reading::default() };
         let mut layout = layout;
@@ -25,7 +25,7 @@ impl Moment {
     }
 }
 
-/// A text being read, and what it has told so far.
+/// Parser state: the remaining input and the fields parsed so far.
 #[derive(Default)]
 struct Reading<'a> {
     rest: &'a str,
@@ -59,7 +59,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Which of some names the text goes on with.
+    /// Consumes one of `names`, truncated to `length`, and returns its one-based index.
     fn name(&mut self, names: &[&str], length: usize) -> Option<i8> {
         let cut = |name: &str| name.len().min(length);
         let at = names.iter().position(|name| {
@@ -90,7 +90,7 @@ impl Reading<'_> {
             Field::Minute(width) => self.minute = self.sized(width)?,
             Field::Second(width) => {
                 self.second = self.sized(width)?;
-                // Go: a fraction may follow the seconds, whether the layout has one or not.
+                // As in Go, a fraction may follow the seconds even if the layout has none.
                 if self.rest.starts_with('.') {
                     self.fraction()?;
                 }

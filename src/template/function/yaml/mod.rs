@@ -1,4 +1,5 @@
-//! ◆ YAML, with the meanings that words had in its version 1.1: `yes` is true and `017` is fifteen.
+//! `parseYAML` and `toYAML`, with YAML 1.1 scalars: `yes` is true and `017` is 15.
+//! Pure: no I/O, clock or randomness.
 
 mod read;
 mod resolve;

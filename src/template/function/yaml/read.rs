@@ -1,4 +1,4 @@
-//! ◆ Texts to values. Maps have keys of any type, as Go's have.
+//! Parses YAML. As in Go, map keys may have any scalar type. Pure: no I/O, clock or randomness.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use super::resolve::resolve;
 use crate::go::Type::Any;
 use crate::go::{Key, List, Map, Value};
 
-/// Deepest nesting.
+/// Maximum nesting depth.
 const MAX_DEPTH: usize = 60;
 
-/// The value of a text's first document.
+/// Parses the first document of `text`.
 pub(in crate::function) fn decode(text: &str) -> Result<Value, String> {
     let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new() };
     loop {
@@ -39,12 +39,12 @@ impl<'a> Reader<'a> {
 
     fn value(&mut self, event: Event<'a>, depth: usize) -> Result<Value, String> {
         if depth > MAX_DEPTH {
-            return Err("the text is nested too deeply".to_owned());
+            return Err("YAML is nested too deeply".to_owned());
         }
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
                 let value = self.anchors.get(&anchor).cloned();
-                return value.ok_or_else(|| "an alias has no anchor before it".to_owned());
+                return value.ok_or_else(|| "alias refers to an undefined anchor".to_owned());
             }
             Event::Scalar(text, style, anchor, tag) => {
                 let is_text = style != ScalarStyle::Plain || tag.is_some_and(|t| t.suffix == "str");
@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
             }
             Event::SequenceStart(anchor, _) => (self.sequence(depth)?, anchor),
             Event::MappingStart(anchor, _) => (self.mapping(depth)?, anchor),
-            _ => return Err("the text ends within a value".to_owned()),
+            _ => return Err("unexpected end of YAML input".to_owned()),
         };
         if anchor > 0 {
             self.anchors.insert(anchor, value.clone());
@@ -81,7 +81,7 @@ impl<'a> Reader<'a> {
             let merges = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text.as_ref() == "<<");
             let key = self.value(event, depth + 1)?;
             let key =
-                Key::of(&key).ok_or_else(|| format!("a {} cannot be a key", key.type_of()))?;
+                Key::of(&key).ok_or_else(|| format!("type {} cannot be a map key", key.type_of()))?;
             let event = self.next()?;
             let value = self.value(event, depth + 1)?;
             match (merges, value) {

@@ -1,8 +1,8 @@
-//! ◆ What a word without quotes means.
+//! Resolves the types of plain scalars. Pure: no I/O, clock or randomness.
 
 use crate::go::{Value, parse_float, parse_int, parse_uint};
 
-/// The value of a plain word.
+/// Returns the value of a plain scalar.
 pub(super) fn resolve(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Value::Nil,
@@ -33,7 +33,7 @@ fn number(text: &str) -> Option<Value> {
     })
 }
 
-/// Whether a text without quotes would be read as something else.
+/// Whether `text` would be read as another type if it were not quoted.
 pub(super) fn is_ambiguous(text: &str) -> bool {
     let is_date = text.len() >= 8
         && text.starts_with(|c: char| c.is_ascii_digit())

@@ -1,4 +1,5 @@
-//! ◆ Values to texts: lists as far in as what they belong to, quotes only where they are needed.
+//! Writes YAML like go-yaml: lists are not indented under their key, and strings are quoted only
+//! when necessary. Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -6,14 +7,14 @@ use super::super::check_length;
 use super::resolve::is_ambiguous;
 use crate::go::{Key, Value, format_float, print};
 
-/// A value as YAML, without the last line feed.
+/// Serializes a value as YAML, without the final newline.
 pub(in crate::function) fn encode(value: &Value) -> Result<String, String> {
     let mut out = String::new();
     block(value, 0, &mut out)?;
     Ok(out.trim_end_matches('\n').to_owned())
 }
 
-/// What a mapping has, if a value is one.
+/// Returns the sorted entries of a non-empty map, or the fields of an object.
 fn entries(value: &Value) -> Option<Vec<(Key, Value)>> {
     match value {
         Value::Map(map) => {
@@ -34,7 +35,7 @@ fn is_list(value: &Value) -> bool {
     matches!(value, Value::List(list) if !list.is_empty())
 }
 
-/// Writes a value whose first line has been indented.
+/// Writes a value whose first line is already indented.
 fn block(value: &Value, indent: usize, out: &mut String) -> Result<(), String> {
     check_length(out.len())?;
     if let Some(entries) = entries(value) {
@@ -110,12 +111,12 @@ fn scalar(value: &Value, indent: usize, out: &mut String) -> Result<(), String> 
     Ok(())
 }
 
-/// What may stand in a text without an escape.
+/// Whether `c` can be written without an escape.
 fn is_shown(c: char) -> bool {
     matches!(c, ' '..='~' | '\u{a0}'..='\u{d7ff}' | '\u{e000}'..='\u{fffd}') && c != '\u{feff}'
 }
 
-/// Whether a text is best told in lines of its own.
+/// Whether `text` is written as a literal block scalar.
 fn is_literal(text: &str) -> bool {
     text.contains('\n')
         && !text.starts_with([' ', '\n'])
@@ -140,7 +141,7 @@ fn literal(text: &str, indent: usize, out: &mut String) {
     }
 }
 
-/// A text on one line, in quotes where it would be misread without.
+/// Formats a single-line scalar, quoting it if necessary.
 fn text_on_a_line(text: &str) -> String {
     if !text.chars().all(is_shown) || is_ambiguous(text) {
         return double_quoted(text);
@@ -176,7 +177,7 @@ fn double_quoted(text: &str) -> String {
     out
 }
 
-/// What keys are sorted by, piece by piece: numbers within them count as numbers, so `a9` comes before `a10`.
+/// A component of a natural sort key, under which `a9` sorts before `a10`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Piece {
     Number(u64),

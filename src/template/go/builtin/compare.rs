@@ -1,11 +1,12 @@
-//! ◆ `eq`, `ne`, `lt`, `le`, `gt`, `ge`.
+//! The comparison built-ins `eq`, `ne`, `lt`, `le`, `gt` and `ge`.
+//! Pure: no I/O, clock or randomness.
 
 use std::cmp::Ordering;
 
 use super::super::fuel::Fuel;
 use super::super::value::Value;
 
-/// What can be compared with what.
+/// Classes of mutually comparable values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Bool,
@@ -49,17 +50,17 @@ fn equal(a: &Value, b: &Value) -> Result<bool, String> {
     }
     match (a, b) {
         (Value::Bool(a), Value::Bool(b)) => Ok(a == b),
-        #[expect(clippy::float_cmp, reason = "as the template asks")]
+        #[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
         (Value::Float(a), Value::Float(b)) => Ok(a == b),
-        #[expect(clippy::float_cmp, reason = "as the template asks")]
+        #[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
         (Value::Complex(a, i), Value::Complex(b, j)) => Ok(a == b && i == j),
         (Value::Text(a), Value::Text(b)) => Ok(a == b),
         _ if kind(a) == Kind::Whole => Ok(whole(a) == whole(b)),
-        _ => Err(format!("a {} cannot be compared", a.type_of())),
+        _ => Err(format!("type {} is not comparable", a.type_of())),
     }
 }
 
-/// The order of two values; none where a number is not one.
+/// Orders two values. Returns `None` if either is NaN.
 fn order(a: &Value, b: &Value) -> Result<Option<Ordering>, String> {
     if kind(a) == Kind::Other || kind(b) == Kind::Other {
         return Err("invalid type for comparison".to_owned());
@@ -79,7 +80,7 @@ fn compare(values: &[Value], holds: fn(Option<Ordering>) -> bool) -> Result<Valu
     }
 }
 
-/// Whether the first equals any of the others.
+/// Whether the first argument equals any of the others.
 pub(super) fn eq(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     let (first, others) = match values {
         [first, others @ ..] if !others.is_empty() => (first, others),
@@ -105,7 +106,7 @@ pub(super) fn le(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     compare(values, |order| order.is_some_and(Ordering::is_le))
 }
 
-/// Go: the opposite of `le`, so true where a number is not one.
+/// As in Go, this is the negation of `le`, and so is true for NaN.
 pub(super) fn gt(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     compare(values, |order| !order.is_some_and(Ordering::is_le))
 }

@@ -1,4 +1,4 @@
-//! ◆ `html`, `js`, `urlquery`.
+//! The escaping built-ins `html`, `js` and `urlquery`. Pure: no I/O, clock or randomness.
 
 use std::io::Write as _;
 
@@ -9,7 +9,7 @@ use super::joined;
 
 fn made(out: Vec<u8>) -> Result<Value, String> {
     if out.len() > MAX_TEXT {
-        Err("the text is too long".to_owned())
+        Err("string is too long".to_owned())
     } else {
         Ok(Value::Text(out.into()))
     }
@@ -50,7 +50,7 @@ pub(super) fn js(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
 }
 
 fn write_code(out: &mut Vec<u8>, c: char) {
-    // Writing to memory does not fail.
+    // Writing to a `Vec` cannot fail.
     write!(out, "\\u{:04X}", u32::from(c)).unwrap_or_default();
 }
 

@@ -1,9 +1,9 @@
-//! ◆ `len`, `index`, `slice`.
+//! The built-ins `len`, `index` and `slice`. Pure: no I/O, clock or randomness.
 
 use super::super::fuel::Fuel;
 use super::super::value::{Key, Map, Value};
 
-/// How many bytes, items or entries.
+/// Returns the number of bytes, items or entries.
 pub(super) fn len(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     let length = match values.first() {
         Some(Value::Text(text)) => text.len(),
@@ -15,7 +15,7 @@ pub(super) fn len(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     Ok(Value::Int(i64::try_from(length).unwrap_or(i64::MAX)))
 }
 
-/// A place in something of that length.
+/// Converts `value` to an index below `length`.
 fn place(value: &Value, length: usize) -> Result<usize, String> {
     let at = match value {
         Value::Absent | Value::Nil => return Err("cannot index slice/array with nil".to_owned()),
@@ -37,9 +37,9 @@ fn entry(map: &Map, index: &Value) -> Result<Value, String> {
     Ok(map.get(&key).unwrap_or_else(|| map.zero()))
 }
 
-/// What is found by one index after the other.
+/// Applies each index in turn.
 pub(super) fn index(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
-    let [first, indexes @ ..] = values else { return Err("index of nothing".to_owned()) };
+    let [first, indexes @ ..] = values else { return Err("missing argument for index".to_owned()) };
     let mut value = first.clone();
     if value.is_nil() {
         return Err("index of untyped nil".to_owned());
@@ -62,9 +62,9 @@ pub(super) fn index(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
     Ok(value)
 }
 
-/// A part of a list or of a text's bytes.
+/// Slices a list, or the bytes of a string.
 pub(super) fn slice(values: &[Value], _: &mut Fuel) -> Result<Value, String> {
-    let [value, indexes @ ..] = values else { return Err("slice of nothing".to_owned()) };
+    let [value, indexes @ ..] = values else { return Err("missing argument for slice".to_owned()) };
     let length = match value {
         Value::List(list) => list.len(),
         Value::Text(_) if indexes.len() == 3 => {

@@ -1,4 +1,4 @@
-//! ◆ The functions of the language itself.
+//! Go's built-in template functions. Pure: no I/O, clock or randomness.
 
 mod compare;
 mod escape;
@@ -22,10 +22,11 @@ const fn many(takes: &'static [Type]) -> Signature {
 const ONE: &[Type] = &[Type::Any];
 const TWO: &[Type] = &[Type::Any, Type::Any];
 
-/// Each with what it takes. `and`, `or` and `executeTemplate` are done where templates are run.
+/// The built-ins with their signatures. The evaluator itself implements `and`, `or` and
+/// `executeTemplate`.
 const BUILTINS: &[(&str, Signature, Option<Builtin>)] = &[
     ("and", many(ONE), None),
-    ("call", many(ONE), Some(|_, _| Err("its first argument is no function".to_owned()))),
+    ("call", many(ONE), Some(|_, _| Err("first argument is not a function".to_owned()))),
     ("eq", many(ONE), Some(compare::eq)),
     ("executeTemplate", many(&[Type::Text]), None),
     ("ge", takes(TWO), Some(compare::ge)),
@@ -50,20 +51,20 @@ fn find(name: &str) -> Option<&'static (&'static str, Signature, Option<Builtin>
     BUILTINS.iter().find(|(known, ..)| *known == name)
 }
 
-/// What a function of the language takes.
+/// Returns the signature of a built-in.
 pub(super) fn signature(name: &str) -> Option<Signature> {
     find(name).map(|(_, signature, _)| *signature)
 }
 
-/// Calls a function of the language.
+/// Calls a built-in.
 pub(super) fn call(name: &str, values: &[Value], fuel: &mut Fuel) -> Result<Value, String> {
     match find(name) {
         Some((_, _, Some(builtin))) => builtin(values, fuel),
-        _ => Err("it is no function".to_owned()),
+        _ => Err("not a function".to_owned()),
     }
 }
 
-/// What the escaping functions work on: the text of their arguments.
+/// Concatenates the arguments as input for the escaping functions.
 fn joined(values: &[Value]) -> Result<Vec<u8>, String> {
     if let [Value::Text(text)] = values {
         return Ok(text.to_vec());

@@ -1,4 +1,5 @@
-//! ◆ Arguments, as the function's signature asks for them.
+//! Evaluates arguments and checks them against a function's signature.
+//! Pure: no I/O, clock or randomness.
 
 use super::super::error::TemplateError;
 use super::super::parse::tree::{Operand, Term};
@@ -6,7 +7,7 @@ use super::super::value::{Type, Value};
 use super::Run;
 
 impl<'t> Run<'t> {
-    /// Arguments for a method, which says itself what it takes.
+    /// Evaluates the arguments of a method, which validates them itself.
     pub(super) fn any_arguments(
         &mut self,
         dot: &Value,
@@ -21,7 +22,8 @@ impl<'t> Run<'t> {
         Ok(arguments)
     }
 
-    /// An argument. A literal may stand for any type that it fits; a value must have the type.
+    /// Evaluates an argument. A literal converts to any type that can represent it, while other
+    /// values must already have the type.
     pub(super) fn argument(
         &mut self,
         dot: &Value,
@@ -42,7 +44,7 @@ impl<'t> Run<'t> {
     }
 }
 
-/// A value where `wanted` is asked for. No value at all is nil.
+/// Checks that `value` has the required type. An absent value becomes nil.
 pub(super) fn convert(value: Value, wanted: Type) -> Result<Value, String> {
     if matches!(value, Value::Absent) {
         return wanted.nil().ok_or_else(|| format!("no value; expected {wanted}"));

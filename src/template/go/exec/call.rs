@@ -1,4 +1,5 @@
-//! ◆ Calls: how many arguments, of which types, and the functions that do not evaluate all of them.
+//! Function calls: arity and type checks, and the short-circuiting built-ins.
+//! Pure: no I/O, clock or randomness.
 
 use super::super::builtin;
 use super::super::error::{Span, TemplateError};
@@ -7,7 +8,7 @@ use super::super::value::{Type, Value};
 use super::argument::convert;
 use super::{Run, Signature};
 
-/// How many steps it counts for to take a value or to make one.
+/// Returns the fuel cost of passing or returning `value`.
 fn weight(value: &Value) -> usize {
     match value {
         Value::Text(text) => text.len() / 16,
@@ -18,7 +19,7 @@ fn weight(value: &Value) -> usize {
 }
 
 impl<'t> Run<'t> {
-    /// Calls a function. The spans are those of the call and of the function's name.
+    /// Calls a function. The spans are those of the whole call and of the function's name.
     pub(super) fn call(
         &mut self,
         dot: &Value,
@@ -57,7 +58,7 @@ impl<'t> Run<'t> {
         Ok(result)
     }
 
-    /// `and` and `or` give the first argument that decides, and evaluate none after it.
+    /// Evaluates `and` or `or`, returning the first argument that decides the result.
     fn short_circuit(
         &mut self,
         dot: &Value,
@@ -75,7 +76,7 @@ impl<'t> Run<'t> {
         Ok(piped.unwrap_or(value))
     }
 
-    /// `executeTemplate "name" dot`: what another template writes, as a value.
+    /// Implements `executeTemplate "name" dot`, which returns another template's output as a value.
     fn execute(&mut self, span: Span, arguments: &[Value]) -> Result<Value, TemplateError> {
         if !self.options.execute_template {
             return Err(self.error(span, "error calling executeTemplate: function is disabled"));
@@ -104,7 +105,7 @@ impl Signature {
         Err(format!("wrong number of args for {name}: want {least}{wanted} got {count}"))
     }
 
-    /// The type of an argument.
+    /// Returns the type of the parameter at index `at`.
     fn wants(&self, at: usize) -> Type {
         self.takes.get(at).copied().or(self.rest).unwrap_or(Type::Any)
     }

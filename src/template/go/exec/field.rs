@@ -1,4 +1,5 @@
-//! ◆ `.a.b`: fields, methods and keys.
+//! Evaluates field chains such as `.a.b`: fields, methods and map keys.
+//! Pure: no I/O, clock or randomness.
 
 use super::super::MissingKey;
 use super::super::error::{Span, TemplateError};
@@ -6,7 +7,7 @@ use super::super::value::{Key, Map, Value};
 use super::Run;
 
 impl Run<'_> {
-    /// Follows a chain of names. Arguments are for the last.
+    /// Follows a chain of names. The arguments are passed to the last one.
     pub(super) fn fields(
         &self,
         span: Span,

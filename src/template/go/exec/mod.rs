@@ -1,4 +1,4 @@
-//! ◆ Runs a template: what each of its pieces writes.
+//! Evaluates a template's nodes and collects the output. Pure: no I/O, clock or randomness.
 
 mod argument;
 mod call;
@@ -14,35 +14,35 @@ use super::print::print;
 use super::value::{Type, Value};
 use super::{Options, builtin};
 
-/// Deepest nesting of templates, blocks and parentheses at work. The usual stack of two
-/// megabytes must bear it with room to spare, unoptimized too.
+/// Maximum runtime nesting of templates, blocks and parentheses. Must fit comfortably in a 2 MB
+/// stack, even in an unoptimized build.
 const MAX_DEPTH: usize = 100;
 
-/// What a function takes.
+/// Parameter types of a function.
 #[derive(Debug, Clone, Copy)]
 pub struct Signature {
-    /// The arguments that it must have.
+    /// Required parameters.
     pub takes: &'static [Type],
-    /// What further arguments are, if there may be any.
+    /// Type of the variadic parameter, if there is one.
     pub rest: Option<Type>,
 }
 
-/// The functions that a template may call beside those of the language.
+/// The functions that a template may call in addition to the built-ins.
 pub trait Library {
-    /// What a function takes, or nothing if there is none of that name.
+    /// Returns the signature of function `name`, or `None` if it does not exist.
     fn signature(&self, name: &str) -> Option<Signature>;
 
-    /// Calls a function with what its signature says.
+    /// Calls a function with arguments that match its signature.
     fn call(&mut self, name: &str, arguments: &[Value], fuel: &mut Fuel) -> Result<Value, String>;
 }
 
-/// Whether a template may call this.
+/// Whether `name` is a built-in or a library function.
 pub(super) fn is_function(name: &str, library: &dyn Library) -> bool {
     builtin::signature(name).is_some() || library.signature(name).is_some()
 }
 
 impl Template {
-    /// Runs the template with a value for its dot.
+    /// Executes the template with `dot` as its data.
     pub fn execute(
         &self,
         dot: Value,
@@ -64,7 +64,7 @@ impl Template {
     }
 }
 
-/// How a list of nodes ended.
+/// Control flow after a list of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Next,
@@ -91,7 +91,7 @@ impl<'t> Run<'t> {
         self.fuel.spend(steps).map_err(|why| self.error(span, why))
     }
 
-    /// Goes one level deeper while `inner` runs.
+    /// Runs `inner` one nesting level deeper.
     fn deeper<T>(
         &mut self,
         span: Span,
@@ -106,7 +106,7 @@ impl<'t> Run<'t> {
         result
     }
 
-    /// Runs one of the templates defined here. It sees its dot and nothing else.
+    /// Executes a named template. It sees only `dot`, not the caller's variables.
     fn template(&mut self, span: Span, name: &[u8], dot: &Value) -> Result<(), TemplateError> {
         let template = self.template;
         let Some(nodes) = template.trees.get(name) else {
@@ -165,7 +165,7 @@ impl<'t> Run<'t> {
         Ok(Flow::Next)
     }
 
-    /// Text that the template writes.
+    /// Appends to the output, enforcing the limits.
     fn write(&mut self, span: Span, text: &[u8]) -> Result<(), TemplateError> {
         self.spend(span, 1 + text.len() / 16)?;
         let limit = self.options.limits.output;
@@ -176,7 +176,7 @@ impl<'t> Run<'t> {
         Ok(())
     }
 
-    /// `if` and `with`, which differ in what the body has as its dot.
+    /// Executes `if` and `with`, which differ only in the body's dot.
     fn branch(
         &mut self,
         dot: &Value,
@@ -197,7 +197,7 @@ impl<'t> Run<'t> {
     }
 }
 
-/// A value as an action writes it.
+/// Formats a value as an action prints it.
 pub(super) fn printed(value: &Value) -> Result<Vec<u8>, String> {
     if value.is_nil() { Ok(b"<no value>".to_vec()) } else { print(std::slice::from_ref(value)) }
 }

@@ -1,4 +1,4 @@
-//! ◆ The values of pipelines, commands and operands, and the variables that hold them.
+//! Evaluates pipelines, commands, operands and variables. Pure: no I/O, clock or randomness.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use super::super::value::Value;
 use super::Run;
 
 impl<'t> Run<'t> {
-    /// The value of a pipeline. Variables that it declares stay until their block ends.
+    /// Evaluates a pipeline. The variables that it declares stay in scope until their block ends.
     pub(super) fn pipeline(
         &mut self,
         dot: &Value,
@@ -51,7 +51,7 @@ impl<'t> Run<'t> {
         found.ok_or_else(|| self.error(span, format!("undefined variable: {name}")))
     }
 
-    /// The value of a command, which gets the value of the one before it as its last argument.
+    /// Evaluates a command, with the previous command's value as its last argument.
     fn command(
         &mut self,
         dot: &Value,
@@ -87,12 +87,12 @@ impl<'t> Run<'t> {
             | Term::Variable(..) => {}
         }
         if !arguments.is_empty() || piped.is_some() {
-            return Err(self.error(first.span, "can't give an argument to what is no function"));
+            return Err(self.error(first.span, "can't give argument to non-function"));
         }
         self.operand(dot, first)
     }
 
-    /// The value of an operand by itself.
+    /// Evaluates an operand without arguments.
     pub(super) fn operand(
         &mut self,
         dot: &Value,

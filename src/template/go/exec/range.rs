@@ -1,4 +1,4 @@
-//! ◆ `range`, over lists, maps and whole numbers.
+//! Evaluates `range` over lists, maps and integers. Pure: no I/O, clock or randomness.
 
 use super::super::error::{Span, TemplateError};
 use super::super::parse::tree::Branch;
@@ -51,7 +51,7 @@ impl<'t> Run<'t> {
         Ok(Flow::Next)
     }
 
-    /// One variable is the item; of two, the first is the index.
+    /// Binds the loop variables: the item, or the index and the item.
     fn set_variables(
         &mut self,
         span: Span,
@@ -63,14 +63,14 @@ impl<'t> Run<'t> {
         let values = [index, item.clone()];
         let skipped = 2usize.saturating_sub(pipeline.variables.len());
         for (name, value) in pipeline.variables.iter().zip(values.into_iter().skip(skipped)) {
-            // The pipeline has declared them already, so this finds the innermost.
+            // The pipeline has already declared them, so this assigns to the innermost ones.
             self.assign(span, name, value)?;
         }
         Ok(())
     }
 }
 
-/// The numbers below a number, of its own type.
+/// Iterates from zero up to `value`, in the same integer type.
 fn count(value: &Value) -> Box<dyn Iterator<Item = (Value, Value)>> {
     let below = value.whole().unwrap_or(i64::MAX);
     let number: fn(i64) -> Value = match value {

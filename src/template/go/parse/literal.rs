@@ -1,21 +1,21 @@
-//! ◆ Literals: numbers, characters and quoted texts.
+//! Parses number, character and string literals. Pure: no I/O, clock or randomness.
 
 use super::super::number::{parse_float, parse_int, parse_uint};
 use super::super::value::Value;
 
-/// A number literal. It fits more than one type: `2.0` may stand for an `int`.
+/// A number literal. Like a Go constant it may fit several types: `2.0` can be used as an `int`.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::go) struct Number {
-    /// As an `int`, if it is one.
+    /// The value as an `int`, if it is representable.
     pub int: Option<i64>,
-    /// As a `float64`, if it is one.
+    /// The value as a `float64`, if it is representable.
     pub float: Option<f64>,
     complex: Option<(f64, f64)>,
     is_float: bool,
 }
 
 impl Number {
-    /// Reads a number.
+    /// Parses a number literal.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let wrong = || format!("illegal number syntax: {text:?}");
         if let Some(number) = text.strip_suffix('i') {
@@ -35,7 +35,7 @@ impl Number {
         };
         let int = parse_int(text, 0);
         let unsigned = parse_uint(text, 0);
-        #[expect(clippy::cast_precision_loss, reason = "as Go converts it")]
+        #[expect(clippy::cast_precision_loss, reason = "matches Go's conversion")]
         let exact = int.map(|int| int as f64).or_else(|| unsigned.map(|unsigned| unsigned as f64));
         let float = match exact.or_else(|| parse_float(text)) {
             None => return Err(wrong()),
@@ -48,7 +48,7 @@ impl Number {
         Ok(Self { int, float, complex: None, is_float })
     }
 
-    /// A character.
+    /// Parses a character literal.
     pub(super) fn character(text: &str) -> Result<Self, String> {
         let inside = text.get(1..text.len() - 1).unwrap_or("");
         let (_, code, rest) = unescape(inside, '\'').ok_or("invalid syntax")?;
@@ -59,7 +59,7 @@ impl Number {
         Ok(Self { int, float, complex: None, is_float: false })
     }
 
-    /// Its value where any type will do, or nothing if it overflows an `int`.
+    /// Returns the value in an untyped context, or `None` if it overflows an `int`.
     pub(in crate::go) fn value(&self) -> Option<Value> {
         match (self.complex, self.float) {
             (Some((real, imaginary)), _) => Some(Value::Complex(real, imaginary)),
@@ -69,13 +69,13 @@ impl Number {
     }
 }
 
-/// A number without a fraction as an `int`.
-#[expect(clippy::cast_possible_truncation, reason = "checked to be whole and small enough")]
+/// Converts a float without a fractional part to an `int`.
+#[expect(clippy::cast_possible_truncation, reason = "checked to be integral and in range")]
 fn whole(float: f64) -> Option<i64> {
     (float.fract() == 0.0 && float.abs() < 9.2e18).then_some(float as i64)
 }
 
-/// The text that a quoted text stands for.
+/// Unquotes a string literal.
 pub(super) fn unquote(text: &str) -> Result<Vec<u8>, &'static str> {
     let inside = text.get(1..text.len() - 1).unwrap_or("");
     if text.starts_with('`') {
@@ -94,7 +94,8 @@ pub(super) fn unquote(text: &str) -> Result<Vec<u8>, &'static str> {
     Ok(bytes)
 }
 
-/// The first character, whether it was written as a single byte, and what follows it.
+/// Decodes the first character. Returns whether it was a byte escape, its code and the remaining
+/// input.
 fn unescape(text: &str, quote: char) -> Option<(bool, u32, &str)> {
     let mut chars = text.chars();
     let first = chars.next()?;
@@ -117,7 +118,7 @@ fn unescape(text: &str, quote: char) -> Option<(bool, u32, &str)> {
     Some((false, simple, chars.as_str()))
 }
 
-/// `x41`, `101`, `u00e9`, `U0001F600`
+/// Decodes a numeric escape: `x41`, `101`, `u00e9` or `U0001F600`.
 fn unescape_code(letter: char, text: &str) -> Option<(bool, u32, &str)> {
     let (from, length, base) = match letter {
         'x' => (1, 2, 16),

@@ -1,4 +1,5 @@
-//! ◆ From a text to a tree. What stands in the wrong place is an error here, before anything runs.
+//! Parses a template into a syntax tree, and reports syntax errors before execution.
+//! Pure: no I/O, clock or randomness.
 
 mod literal;
 mod pipeline;
@@ -15,22 +16,22 @@ use super::exec::Library;
 use super::fuel::MAX_TEXT;
 use super::value::Text;
 
-/// Deepest nesting of blocks and parentheses.
+/// Maximum nesting of blocks and parentheses.
 const MAX_DEPTH: usize = 60;
-/// Most variables that can be used at one place. Each use looks through all of them.
+/// Maximum number of variables in scope. Each lookup is a linear search.
 const MAX_VARIABLES: usize = 1_000;
 
-/// A template that can be run.
+/// A parsed template.
 #[derive(Debug)]
 pub struct Template {
     pub(super) name: String,
     pub(super) source: String,
-    /// Those that it defines, and itself, by their names.
+    /// The main template and those that it defines, by name.
     pub(super) trees: BTreeMap<Text, Vec<Node>>,
 }
 
 impl Template {
-    /// Reads a template. Delimiters that are empty are `{{` and `}}`.
+    /// Parses a template. Empty delimiters mean `{{` and `}}`.
     pub fn parse(
         name: &str,
         source: &str,
@@ -60,18 +61,18 @@ impl Template {
     }
 }
 
-/// What comes next in a list of nodes.
+/// The next element of a node list.
 enum Piece {
     Node(Node),
     Stop(Stop),
 }
 
-/// What ends a list of nodes.
+/// The keyword that terminates a node list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stop {
     End,
     Else,
-    /// An `else` with an `if` or `with` of its own, which is not read yet.
+    /// An `else` followed by an `if` or `with` that has not been consumed yet.
     ElseBranch,
 }
 
@@ -81,9 +82,9 @@ struct Parser<'a> {
     library: &'a dyn Library,
     tokens: Vec<Token>,
     at: usize,
-    /// Names of the variables that can be used here.
+    /// Names of the variables in scope.
     variables: Vec<String>,
-    /// How many `range` we are in.
+    /// Number of enclosing `range` blocks.
     ranges: usize,
     depth: usize,
     trees: BTreeMap<Text, Vec<Node>>,
@@ -94,7 +95,7 @@ impl<'a> Parser<'a> {
         span.error(Stage::Parse, (self.name, self.source), message)
     }
 
-    /// The token here, without going on.
+    /// Returns the current token without consuming it.
     fn peek(&self) -> Token {
         let end = Span { start: self.source.len(), end: self.source.len() };
         let last = Token { kind: Kind::End, span: end };
@@ -137,7 +138,7 @@ impl<'a> Parser<'a> {
         if token.kind == kind { Ok(token) } else { Err(self.unexpected(token, place)) }
     }
 
-    /// Goes one level deeper while `inner` runs.
+    /// Runs `inner` one nesting level deeper.
     fn deeper<T>(
         &mut self,
         inner: impl FnOnce(&mut Self) -> Result<T, TemplateError>,
@@ -178,7 +179,7 @@ impl<'a> Parser<'a> {
         self.define(Text::from(self.name.as_bytes()), nodes, start)
     }
 
-    /// Nodes up to an `end` or an `else`.
+    /// Parses nodes up to an `end` or an `else`.
     fn list(&mut self) -> Result<(Vec<Node>, Stop), TemplateError> {
         let mut nodes = Vec::new();
         loop {
@@ -260,7 +261,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// `{{else if …}}`, which shares its `{{end}}` with the `if` before it.
+    /// Parses `{{else if …}}`, which shares its `{{end}}` with the preceding `if`.
     fn else_branch(&mut self, word: &'static str) -> Result<Vec<Node>, TemplateError> {
         let token = self.next();
         let node = match word {
@@ -306,12 +307,12 @@ impl<'a> Parser<'a> {
         self.body(name, token)
     }
 
-    /// The nodes of a template within this one. It sees none of the variables around it.
+    /// Parses the body of a nested template definition, which cannot see the enclosing variables.
     fn body(&mut self, name: Text, token: Token) -> Result<(), TemplateError> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".to_owned()]);
         let ranges = std::mem::take(&mut self.ranges);
         let list = self.deeper(Self::list);
-        // Also after an error: those around this go on counting.
+        // Restore these even after an error, because the enclosing blocks still decrement them.
         (self.variables, self.ranges) = (variables, ranges);
         let (nodes, stop) = list?;
         if stop != Stop::End {
@@ -320,7 +321,7 @@ impl<'a> Parser<'a> {
         self.define(name, nodes, token.span)
     }
 
-    /// Keeps a template. Of two with one name, one must be empty.
+    /// Registers a template. If the name is already defined, one of the two bodies must be empty.
     fn define(&mut self, name: Text, nodes: Vec<Node>, span: Span) -> Result<(), TemplateError> {
         let is_empty = |nodes: &[Node]| {
             nodes.iter().all(|node| match node {

@@ -1,4 +1,5 @@
-//! ◆ What stands within an action: variables, commands, operands.
+//! Parses the inside of an action: declarations, commands and operands.
+//! Pure: no I/O, clock or randomness.
 
 use super::super::error::{Span, TemplateError};
 use super::super::exec::is_function;
@@ -8,7 +9,7 @@ use super::tree::{Command, Operand, Pipeline, Term};
 use super::{MAX_VARIABLES, Parser};
 
 impl Parser<'_> {
-    /// A pipeline and the token that ends it.
+    /// Parses a pipeline and consumes the token that ends it.
     pub(super) fn pipeline(&mut self, place: &str, end: Kind) -> Result<Pipeline, TemplateError> {
         let (variables, assigns) = self.declarations(place)?;
         let mut commands: Vec<Command> = Vec::new();
@@ -35,7 +36,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `$x :=`, `$x =`, and in a range `$i, $x :=`.
+    /// Parses `$x :=`, `$x =` or, in a range, `$i, $x :=`.
     fn declarations(&mut self, place: &str) -> Result<(Vec<String>, bool), TemplateError> {
         let mut variables = Vec::new();
         loop {
@@ -74,7 +75,7 @@ impl Parser<'_> {
 
     fn declare(&mut self, token: Token, variables: &mut Vec<String>) -> Result<(), TemplateError> {
         if self.variables.len() == MAX_VARIABLES {
-            return Err(self.error(token.span, "there are too many variables"));
+            return Err(self.error(token.span, "too many variables"));
         }
         let name = self.text(token).to_owned();
         variables.push(name.clone());
@@ -109,7 +110,7 @@ impl Parser<'_> {
         Ok(Command { span, first, arguments: operands.collect() })
     }
 
-    /// A term with the fields that follow it.
+    /// Parses a term with its field chain.
     fn operand(&mut self) -> Result<Option<Operand>, TemplateError> {
         let token = self.peek();
         let Some(mut term) = self.term(token)? else { return Ok(None) };

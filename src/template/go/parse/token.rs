@@ -1,11 +1,11 @@
-//! ◆ A template's text as tokens.
+//! The template lexer. Pure: no I/O, clock or randomness.
 
 use super::super::error::Span;
 
-/// What a token is.
+/// Token type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Text outside of actions, trimmed as the actions beside it ask.
+    /// Text outside of actions, after applying trim markers.
     Text,
     Open,
     Close,
@@ -32,14 +32,14 @@ pub(super) enum Kind {
     Character,
     Quoted,
     Raw,
-    /// Some other printable character; the parser says that it is out of place.
+    /// Any other printable character, left for the parser to handle.
     Other,
-    /// What is no token. Nothing comes after it.
+    /// A lexical error. Always the last token.
     Wrong(&'static str),
     End,
 }
 
-/// A piece of the text.
+/// A token with its source span.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Token {
     pub kind: Kind,
@@ -49,7 +49,7 @@ pub(super) struct Token {
 const KEYWORDS: [&str; 10] =
     ["block", "break", "continue", "define", "else", "end", "if", "range", "template", "with"];
 
-/// Splits a text into tokens. The last one is [`Kind::End`] or [`Kind::Wrong`].
+/// Tokenizes `text`. The last token is [`Kind::End`] or [`Kind::Error`].
 pub(super) fn tokens(text: &str, delimiters: (&str, &str)) -> Vec<Token> {
     let mut lexer = Lexer { text, delimiters, at: 0, start: 0, parentheses: 0, tokens: Vec::new() };
     let last = match lexer.run() {
@@ -126,7 +126,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// How long the closing delimiter is that stands here, and whether it trims what follows.
+    /// If a closing delimiter starts here, returns its length and whether it has a trim marker.
     fn closing(&self) -> Option<(usize, bool)> {
         let rest = self.rest();
         let length = self.delimiters.1.len();
@@ -221,7 +221,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Whether a name may end here.
+    /// Whether a name may end at the current position.
     fn is_ended(&self) -> bool {
         self.peek().is_none_or(|c| is_space(c) || matches!(c, '.' | ',' | '|' | ':' | '(' | ')'))
             || self.rest().starts_with(self.delimiters.1)
@@ -257,7 +257,7 @@ impl<'a> Lexer<'a> {
         Err(unterminated)
     }
 
-    /// A number, or a complex one: `1+2i`.
+    /// Scans a number, including a complex one such as `1+2i`.
     fn number(&mut self) -> Result<Kind, &'static str> {
         const BAD: &str = "bad number syntax";
         self.digits();

@@ -1,10 +1,10 @@
-//! ◆ The tree of a template.
+//! The template syntax tree. Pure: no I/O, clock or randomness.
 
 use super::super::error::Span;
 use super::super::value::Text;
 use super::literal::Number;
 
-/// A piece of a template.
+/// A node of a template.
 #[derive(Debug)]
 pub(in crate::go) enum Node {
     Text(Span),
@@ -12,7 +12,7 @@ pub(in crate::go) enum Node {
     If(Branch),
     With(Branch),
     Range(Branch),
-    /// Another template, run with the value of a pipeline.
+    /// Invocation of another template with the value of a pipeline.
     Template(Span, Text, Option<Pipeline>),
     Break,
     Continue,
@@ -30,12 +30,12 @@ pub(in crate::go) struct Branch {
 #[derive(Debug)]
 pub(in crate::go) struct Pipeline {
     pub variables: Vec<String>,
-    /// Whether the variables exist already.
+    /// Whether the variables are assigned (`=`) rather than declared (`:=`).
     pub assigns: bool,
     pub commands: Vec<Command>,
 }
 
-/// `f a b`: at least one operand.
+/// A command such as `f a b`, with at least one operand.
 #[derive(Debug)]
 pub(in crate::go) struct Command {
     pub span: Span,
@@ -43,14 +43,14 @@ pub(in crate::go) struct Command {
     pub arguments: Vec<Operand>,
 }
 
-/// Something with a value.
+/// A term with its source span.
 #[derive(Debug)]
 pub(in crate::go) struct Operand {
     pub span: Span,
     pub term: Term,
 }
 
-/// What an operand is.
+/// The kind and content of an operand.
 #[derive(Debug)]
 pub(in crate::go) enum Term {
     Nil,

@@ -1,19 +1,20 @@
-//! ◆ `printf`'s format: `%`, flags, width, precision, verb, and explicit argument numbers.
+//! Parses `printf` directives: flags, width, precision, verb and explicit argument indexes.
+//! Pure: no I/O, clock or randomness.
 
 use super::super::value::Value;
 use super::Printer;
 use super::pad::Flags;
 
-/// Largest width and precision; Go's.
+/// Maximum width and precision, as in Go.
 const MAX_NUMBER: usize = 1_000_000;
 
-/// A format being read, and the arguments it takes.
+/// The remaining format string and its arguments.
 struct Format<'a> {
     rest: &'a [u8],
     values: &'a [Value],
-    /// The argument that comes next.
+    /// Index of the next argument.
     next: usize,
-    /// Whether an argument was taken by its number, after which none is left over.
+    /// Whether an explicit argument index was used, which disables the check for extra arguments.
     is_reordered: bool,
     is_good: bool,
 }
@@ -135,7 +136,7 @@ impl Format<'_> {
         found
     }
 
-    /// A number. One too large swallows the rest of the format, as in Go.
+    /// Parses a number. As in Go, an oversized one consumes the rest of the format.
     fn digits(&mut self) -> Option<usize> {
         let length = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (digits, rest) = self.rest.split_at(length);
@@ -151,7 +152,7 @@ impl Format<'_> {
         number
     }
 
-    /// `[2]`: the number of the argument that comes next.
+    /// Parses an explicit argument index such as `[2]`.
     fn number(&mut self) -> bool {
         if self.rest.first() != Some(&b'[') {
             return false;
@@ -178,7 +179,7 @@ impl Format<'_> {
         }
     }
 
-    /// A width or precision that is an argument.
+    /// Takes a width or precision from the arguments.
     fn size(&mut self) -> Option<i64> {
         let value = self.values.get(self.next)?;
         self.next += 1;

@@ -1,4 +1,4 @@
-//! ◆ Values as text, the way Go's `fmt` writes them.
+//! Formats values like Go's `fmt` package. Pure: no I/O, clock or randomness.
 
 mod directive;
 mod pad;
@@ -12,19 +12,19 @@ pub use quote::quote;
 use super::fuel::MAX_TEXT;
 use super::value::Value;
 
-/// Text being made, with the flags of the directive at work.
+/// The output buffer and the flags of the current directive.
 #[derive(Debug, Default)]
 struct Printer {
     out: Vec<u8>,
     flags: Flags,
     width: Option<usize>,
     precision: Option<usize>,
-    /// Whether a wrong verb is being told, where verbs are not looked at again.
+    /// Set while reporting a bad verb. Objects then print as their fields, as in Go.
     is_telling: bool,
 }
 
 impl Printer {
-    /// Whether nothing more needs to be written, because it will be refused.
+    /// Whether the output already exceeds the limit, so further writes can be skipped.
     fn is_full(&self) -> bool {
         self.out.len() > MAX_TEXT
     }
@@ -36,11 +36,11 @@ impl Printer {
     }
 
     fn finish(self) -> Result<Vec<u8>, String> {
-        if self.is_full() { Err("the text is too long".to_owned()) } else { Ok(self.out) }
+        if self.is_full() { Err("string is too long".to_owned()) } else { Ok(self.out) }
     }
 }
 
-/// Values side by side, with a space between two of which neither is text.
+/// Implements `print`, which adds a space between operands if neither is a string.
 pub fn print(values: &[Value]) -> Result<Vec<u8>, String> {
     let mut printer = Printer::default();
     let mut after_text = true;
@@ -55,7 +55,7 @@ pub fn print(values: &[Value]) -> Result<Vec<u8>, String> {
     printer.finish()
 }
 
-/// Values with spaces between them and a line feed after them.
+/// Implements `println`, which separates operands with spaces and appends a newline.
 pub(super) fn println(values: &[Value]) -> Result<Vec<u8>, String> {
     let mut printer = Printer::default();
     for (at, value) in values.iter().enumerate() {
@@ -68,7 +68,7 @@ pub(super) fn println(values: &[Value]) -> Result<Vec<u8>, String> {
     printer.finish()
 }
 
-/// Values as the first of them says.
+/// Implements `printf`. The first value is the format string.
 pub(super) fn printf(values: &[Value]) -> Result<Vec<u8>, String> {
     let mut printer = Printer::default();
     if let [Value::Text(format), values @ ..] = values {

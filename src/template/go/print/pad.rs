@@ -1,4 +1,4 @@
-//! ◆ Flags, widths, and the plain kinds under them.
+//! Padding, flags and the formatting of scalar types. Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
@@ -16,9 +16,9 @@ impl Flags {
     pub(super) const SHARP: Self = Self(4);
     pub(super) const SPACE: Self = Self(8);
     pub(super) const ZERO: Self = Self(16);
-    /// `%#v`: as Go's source would have it.
+    /// `%#v`: Go syntax.
     pub(super) const SOURCE: Self = Self(32);
-    /// `%+v`: with the names of fields.
+    /// `%+v`: include field names.
     pub(super) const NAMES: Self = Self(64);
 
     pub(super) fn has(self, flag: Self) -> bool {
@@ -43,7 +43,7 @@ impl Printer {
         self.write((if zero { "0" } else { " " }).repeat(missing));
     }
 
-    /// Writes text at the directive's width, counted in characters.
+    /// Writes `text`, padded to the directive's width in characters.
     pub(super) fn pad(&mut self, text: impl AsRef<[u8]>) {
         let text = text.as_ref();
         let length = text
@@ -65,7 +65,7 @@ impl Printer {
         self.flags = flags;
     }
 
-    /// As many characters as the precision allows.
+    /// Truncates `text` to the precision, in characters.
     fn cut<'a>(&self, text: &'a [u8]) -> &'a [u8] {
         let Some(mut left) = self.precision else { return text };
         let mut length = 0;
@@ -87,7 +87,7 @@ impl Printer {
         text.get(..length).unwrap_or(text)
     }
 
-    /// Text under `%s`, `%q`, `%x`, `%X`; false for any other verb.
+    /// Formats a string for `%v`, `%s`, `%q`, `%x` or `%X`. Returns `false` for any other verb.
     pub(super) fn text(&mut self, text: &[u8], verb: char) -> bool {
         match verb {
             'v' if self.flags.has(Flags::SOURCE) => self.quoted(text),
@@ -136,7 +136,7 @@ impl Printer {
         known
     }
 
-    /// A whole number: its size, and whether it is below zero.
+    /// Formats an integer, given as its sign and magnitude.
     pub(super) fn whole(&mut self, negative: bool, size: u64, verb: char) -> bool {
         let code = u32::try_from(size).ok().filter(|_| !negative).and_then(char::from_u32);
         let c = code.unwrap_or(char::REPLACEMENT_CHARACTER);
@@ -162,7 +162,7 @@ impl Printer {
         true
     }
 
-    /// Leading zeros that a precision, or a width with the zero flag, asks for.
+    /// Returns the leading zeros required by the precision, or by the width with the `0` flag.
     fn leading(&self, negative: bool, digits: &str) -> String {
         let signed = negative || self.flags.has(Flags::PLUS) || self.flags.has(Flags::SPACE);
         let is_filled = self.flags.has(Flags::ZERO) && !self.flags.has(Flags::MINUS);
@@ -196,7 +196,7 @@ impl Printer {
         self.pad_with_spaces(&format!("{sign}{base}{zeros}{digits}"));
     }
 
-    /// `%O`: octal after `0o`.
+    /// Implements `%O`: octal with the prefix `0o`.
     fn octal(&mut self, negative: bool, size: u64) {
         let digits = format!("{size:o}");
         let zeros = self.leading(negative, &digits);
@@ -249,7 +249,7 @@ impl Printer {
     }
 }
 
-/// The sharp flag: always a point, and under `%g` the zeros that it would leave out.
+/// Applies the `#` flag: forces a decimal point and, for `%g`, keeps trailing zeros.
 fn with_point(body: &str, verb: char, precision: Option<usize>) -> String {
     let marks: &[char] = if matches!(verb, 'x' | 'X') { &['p', 'P'] } else { &['e', 'E'] };
     let (digits, tail) = body.split_at(body.find(marks).unwrap_or(body.len()));

@@ -1,13 +1,15 @@
-//! ◆ Text in quotes, as Go's source would have it.
+//! Quotes strings and characters in Go syntax. Pure: no I/O, clock or randomness.
 
 use std::fmt::Write as _;
 
-/// Whether Go shows a character as it is: letters, marks, numbers, punctuation, symbols and the plain space.
+/// Whether Go prints `c` unescaped: letters, marks, numbers, punctuation, symbols and the ASCII
+/// space.
 pub(in crate::go) fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();
     }
-    // Rust escapes the same characters, and marks as well where nothing comes before them.
+    // Rust escapes the same characters, plus combining marks at the start of a string, hence the
+    // prefix.
     let mut text = String::from("a");
     text.push(c);
     text.escape_debug().count() == 2
@@ -24,7 +26,7 @@ fn escape(out: &mut String, c: char, quote: char, is_shown: impl Fn(char) -> boo
         '\r' => out.push_str("\\r"),
         '\t' => out.push_str("\\t"),
         '\u{b}' => out.push_str("\\v"),
-        // Writing to memory does not fail.
+        // Writing to a `String` cannot fail.
         _ if c.is_ascii() => write!(out, "\\x{:02x}", u32::from(c)).unwrap_or_default(),
         _ if u32::from(c) < 0x10000 => write!(out, "\\u{:04x}", u32::from(c)).unwrap_or_default(),
         _ => write!(out, "\\U{:08x}", u32::from(c)).unwrap_or_default(),
@@ -50,17 +52,17 @@ fn is_ascii_printable(c: char) -> bool {
     c.is_ascii() && is_printable(c)
 }
 
-/// Text in double quotes.
+/// Returns `text` as a double-quoted Go string.
 pub fn quote(text: &[u8]) -> String {
     quoted(text, is_printable)
 }
 
-/// Text in double quotes, in ASCII only.
+/// Returns `text` as a double-quoted Go string, escaping all non-ASCII characters.
 pub(super) fn quote_ascii(text: &[u8]) -> String {
     quoted(text, is_ascii_printable)
 }
 
-/// A character in single quotes.
+/// Returns `c` as a single-quoted Go character.
 pub(super) fn quote_char(c: char, ascii: bool) -> String {
     let mut out = String::from("'");
     escape(&mut out, c, '\'', if ascii { is_ascii_printable } else { is_printable });

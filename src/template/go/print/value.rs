@@ -1,11 +1,11 @@
-//! ◆ One value under one verb.
+//! Formats one value for one verb. Pure: no I/O, clock or randomness.
 
 use super::super::value::{List, Map, Object, Type, Value};
 use super::Printer;
 use super::pad::Flags;
 
 impl Printer {
-    /// An argument of `printf` or `print`.
+    /// Formats an argument of `printf` or `print`.
     pub(super) fn argument(&mut self, value: &Value, verb: char) {
         match (value, verb) {
             (Value::Absent | Value::Nil, 'T' | 'v') => self.pad("<nil>"),
@@ -14,7 +14,7 @@ impl Printer {
         }
     }
 
-    /// A value, or a part of one.
+    /// Formats a value or one of its elements.
     fn value(&mut self, value: &Value, verb: char, is_whole: bool) {
         if self.is_full() {
             return;
@@ -44,7 +44,7 @@ impl Printer {
         }
     }
 
-    /// `%!d(string=a)`
+    /// Reports a verb that does not fit the value, such as `%!d(string=a)`.
     fn tell_wrong_verb(&mut self, value: &Value, verb: char) {
         self.write(format!("%!{verb}("));
         if value.is_nil() {

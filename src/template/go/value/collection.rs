@@ -1,9 +1,12 @@
-//! ◆ Lists and maps.
+//! Lists and maps.
 //!
-//! Maps can be changed in place, so a template could build one that holds itself, or a chain too deep to walk. So each value
-//! has a *height*, and a map holds only what is lower than itself. While nothing holds a map, its height grows with what is put
-//! into it. Once something does, its height is fixed, with room to spare, so that it can still be filled. Then there are no
-//! cycles, and no walk goes deeper than [`MAX_HEIGHT`].
+//! Maps are mutable, so a template could try to build a cycle or a chain too deep to traverse. To
+//! prevent both, every value has a *height*, and a map may contain only values lower than itself. A
+//! map's height grows with its content until the map is stored in another value. The height is then
+//! frozen, with headroom so that the map can still be filled. No traversal is therefore deeper than
+//! [`MAX_HEIGHT`].
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
@@ -14,10 +17,10 @@ use std::rc::Rc;
 use super::{Object, Text, Type, Value};
 
 const MAX_HEIGHT: u8 = 100;
-/// The height of a map that is held, if its holder can become higher than that.
+/// Height at which a map is frozen, unless its container is already frozen lower.
 const ROOM: u8 = 50;
 
-/// The height of what holds something of the given height.
+/// Returns the height of a container for a value of the given height.
 fn above(height: u8) -> Result<u8, String> {
     match height.checked_add(1) {
         Some(above) if above <= MAX_HEIGHT => Ok(above),
@@ -25,7 +28,7 @@ fn above(height: u8) -> Result<u8, String> {
     }
 }
 
-/// A list that never changes.
+/// An immutable list.
 #[derive(Debug, Clone)]
 pub struct List(Rc<Items>);
 
@@ -37,30 +40,30 @@ struct Items {
 }
 
 impl List {
-    /// A list of values, which must be of that type.
+    /// Creates a list of values, which must have type `item`.
     pub fn new(item: &'static Type, values: Vec<Value>) -> Result<Self, String> {
         let height = above(values.iter().map(|value| value.settle(ROOM)).max().unwrap_or(0))?;
         Ok(Self(Rc::new(Items { item, values, height })))
     }
 
-    /// A list whose items hold nothing themselves.
+    /// Creates a list of scalar values.
     pub fn flat(item: &'static Type, values: Vec<Value>) -> Self {
         Self(Rc::new(Items { item, values, height: 1 }))
     }
 
-    /// A part of it.
+    /// Returns the sublist `from..to`.
     #[must_use]
     pub fn part(&self, from: usize, to: usize) -> Self {
         let values = self.get(from..to).unwrap_or_default().to_vec();
         Self(Rc::new(Items { item: self.0.item, values, height: self.0.height }))
     }
 
-    /// The type of its items.
+    /// Returns the element type.
     pub fn item(&self) -> &'static Type {
         self.0.item
     }
 
-    /// Its type.
+    /// Returns the list's type.
     pub fn type_of(&self) -> Type {
         Type::List(self.0.item)
     }
@@ -78,28 +81,28 @@ impl Deref for List {
     }
 }
 
-/// What a map finds its values by. Sorted as Go prints them.
+/// A map key, ordered as Go prints maps.
 #[derive(Debug, Clone)]
 pub enum Key {
     /// Go's nil.
     Nil,
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// A number.
+    /// A float.
     Float(f64),
-    /// True or false.
+    /// A boolean.
     Bool(bool),
-    /// A text.
+    /// A string.
     Text(Text),
 }
 
 impl Key {
-    /// A text.
+    /// Creates a string key.
     pub fn text(text: impl AsRef<[u8]>) -> Self {
         Self::Text(Rc::from(text.as_ref()))
     }
 
-    /// The key that a value is, if it can be one.
+    /// Converts a value to a key, if its type allows that.
     pub fn of(value: &Value) -> Option<Self> {
         match value {
             Value::Nil | Value::Absent => Some(Self::Nil),
@@ -110,7 +113,7 @@ impl Key {
         }
     }
 
-    /// It as a value.
+    /// Converts the key to a value.
     pub fn value(&self) -> Value {
         match self {
             Self::Nil => Value::Nil,
@@ -158,7 +161,7 @@ impl PartialEq for Key {
 
 impl Eq for Key {}
 
-/// A map. Its copies are the same map.
+/// A mutable map. Clones share their entries.
 #[derive(Debug, Clone)]
 pub struct Map(Rc<Content>);
 
@@ -166,7 +169,7 @@ pub struct Map(Rc<Content>);
 struct Content {
     key: &'static Type,
     item: &'static Type,
-    /// What a key gives that is not there, where a zero value is asked for.
+    /// The zero value for missing keys.
     zero: Value,
     /// Go's named map types can have methods.
     methods: Option<Rc<dyn Object>>,
@@ -176,12 +179,12 @@ struct Content {
 }
 
 impl Map {
-    /// An empty map.
+    /// Creates an empty map.
     pub fn new(key: &'static Type, item: &'static Type) -> Self {
         Self::with(key, item, item.zero(), None)
     }
 
-    /// An empty map of a named type, with methods and its own idea of a zero value.
+    /// Creates an empty map of a named type, with methods and a custom zero value.
     pub fn named(item: &'static Type, zero: Value, methods: Rc<dyn Object>) -> Self {
         Self::with(&Type::Text, item, zero, Some(methods))
     }
@@ -196,7 +199,7 @@ impl Map {
         Self(Rc::new(Content { key, item, zero, methods, entries, height, held }))
     }
 
-    /// A map from text to anything.
+    /// Creates a `map[string]interface {}` from entries.
     pub fn of(entries: impl IntoIterator<Item = (Key, Value)>) -> Result<Self, String> {
         let map = Self::new(&Type::Text, &Type::Any);
         for (key, value) in entries {
@@ -205,14 +208,14 @@ impl Map {
         Ok(map)
     }
 
-    /// Puts a value into it. A map cannot come to hold itself.
+    /// Inserts a value. Fails if that would create a cycle or nest too deeply.
     pub fn set(&self, key: Key, value: Value) -> Result<(), String> {
         let content = &self.0;
         let room = if content.held.get() { content.height.get().saturating_sub(1) } else { ROOM };
         let height = above(value.settle(room))?;
         if height > content.height.get() {
             if content.held.get() {
-                return Err("values are nested too deeply, or a map would hold itself".to_owned());
+                return Err("values are nested too deeply, or a map would contain itself".to_owned());
             }
             content.height.set(height);
         }
@@ -220,58 +223,58 @@ impl Map {
         Ok(())
     }
 
-    /// Takes a value out of it.
+    /// Removes a key.
     pub fn remove(&self, key: &Key) {
         let removed = self.0.entries.borrow_mut().remove(key);
         drop(removed);
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub fn get(&self, key: &Key) -> Option<Value> {
         self.0.entries.borrow().get(key).cloned()
     }
 
-    /// What a missing key gives where a zero value is asked for.
+    /// Returns the zero value for missing keys.
     pub fn zero(&self) -> Value {
         self.0.zero.clone()
     }
 
-    /// How many there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.0.entries.borrow().len()
     }
 
-    /// Whether there are none.
+    /// Whether the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// All entries as they are now, by key.
+    /// Returns a snapshot of the entries, sorted by key.
     pub fn entries(&self) -> Vec<(Key, Value)> {
         self.0.entries.borrow().iter().map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
-    /// The type of its keys.
+    /// Returns the key type.
     pub fn key(&self) -> &'static Type {
         self.0.key
     }
 
-    /// The type of its values.
+    /// Returns the element type.
     pub fn item(&self) -> &'static Type {
         self.0.item
     }
 
-    /// Its type.
+    /// Returns the map's type.
     pub fn type_of(&self) -> Type {
         Type::Map(self.0.key, self.0.item)
     }
 
-    /// The methods of its type.
+    /// Returns the methods of a named map type.
     pub fn methods(&self) -> Option<&Rc<dyn Object>> {
         self.0.methods.as_ref()
     }
 
-    /// Fixes its height, at `room` if it is not higher yet.
+    /// Freezes and returns the height, first raising it to the given minimum.
     pub(super) fn settle(&self, room: u8) -> u8 {
         let content = &self.0;
         if !content.held.replace(true) {

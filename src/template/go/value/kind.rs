@@ -1,13 +1,13 @@
-//! ◆ The types of values, written as Go writes them.
+//! Value types, which display as in Go. Pure: no I/O, clock or randomness.
 
 use std::fmt;
 
 use super::{List, Map, Value};
 
-/// A type.
+/// The Go type of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
-    /// `interface {}`: anything.
+    /// `interface {}`
     Any,
     /// `bool`
     Bool,
@@ -25,11 +25,11 @@ pub enum Type {
     Complex,
     /// `string`
     Text,
-    /// A slice of that type.
+    /// A slice with this element type.
     List(&'static Type),
-    /// A map from the first type to the second.
+    /// A map with these key and element types.
     Map(&'static Type, &'static Type),
-    /// Something with fields or methods.
+    /// A struct with this type name.
     Object(&'static str),
 }
 
@@ -41,12 +41,12 @@ impl Type {
     /// `map[string]interface {}`
     pub const MAP: Self = Self::Map(&Self::Text, &Self::Any);
 
-    /// Whether a value may stand where this type is asked for.
+    /// Whether `value` is assignable to this type.
     pub fn accepts(self, value: &Value) -> bool {
         self == Self::Any || !value.is_nil() && value.type_of() == self
     }
 
-    /// What a variable of this type holds before it is set.
+    /// Returns the type's zero value.
     pub fn zero(self) -> Value {
         match self {
             Self::Any | Self::Object(_) => Value::Nil,
@@ -63,7 +63,7 @@ impl Type {
         }
     }
 
-    /// What nil is among values of this type, if it can be.
+    /// Returns the type's nil value, if it has one.
     pub fn nil(self) -> Option<Value> {
         matches!(self, Self::Any | Self::List(_) | Self::Map(..) | Self::Object(_))
             .then(|| self.zero())

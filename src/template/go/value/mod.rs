@@ -1,4 +1,4 @@
-//! ◆ Go's kinds of values, as far as a template can tell them apart.
+//! Go's value types, as far as a template can distinguish them. Pure: no I/O, clock or randomness.
 
 mod collection;
 mod kind;
@@ -12,13 +12,13 @@ pub use kind::Type;
 
 use super::fuel::Fuel;
 
-/// Text as Go has it: any bytes.
+/// A Go string, which may hold arbitrary bytes.
 pub type Text = Rc<[u8]>;
 
-/// A value.
+/// A template value.
 #[derive(Debug, Clone)]
 pub enum Value {
-    /// No value: a key that is absent. Its fields are absent as well.
+    /// No value, the result of a missing key. Its fields are absent too.
     Absent,
     /// Go's nil.
     Nil,
@@ -40,58 +40,58 @@ pub enum Value {
     Text(Text),
     /// A slice.
     List(List),
-    /// A map. Copies are the same map, as in Go.
+    /// A map. As in Go, copies share their entries.
     Map(Map),
-    /// Something with fields or methods.
+    /// A struct with fields or methods.
     Object(Rc<dyn Object>),
 }
 
-/// Something with fields or methods: Go's structs.
+/// A Go struct with fields or methods.
 pub trait Object: Any + Debug {
-    /// Its type as Go names it.
+    /// Returns the Go type name.
     fn type_name(&self) -> &'static str;
 
-    /// A field, or what a method returns. Nothing if there is none of that name.
+    /// Reads a field or calls a method. Returns `None` if there is no such member.
     fn member(&self, name: &str, arguments: &[Value]) -> Option<Result<Value, String>>;
 
-    /// Its fields in order, for printing and encoding.
+    /// Returns the fields in order, for printing and encoding.
     fn fields(&self) -> Vec<(&'static str, Value)> {
         Vec::new()
     }
 
-    /// What it is printed as, if not as its fields.
+    /// Returns a custom string form, like Go's `Stringer`.
     fn text(&self) -> Option<String> {
         None
     }
 
-    /// How deep the values that it holds may be.
+    /// Returns the nesting height of the values that the object holds.
     fn height(&self) -> u8 {
         0
     }
 
-    /// What it is in JSON, if not its fields.
+    /// Returns a custom JSON form, like Go's `json.Marshaler`.
     fn json(&self) -> Option<Value> {
         None
     }
 }
 
 impl Value {
-    /// A text.
+    /// Creates a string value.
     pub fn text(text: impl AsRef<[u8]>) -> Self {
         Self::Text(Rc::from(text.as_ref()))
     }
 
-    /// An object.
+    /// Creates an object value.
     pub fn object(object: impl Object + 'static) -> Self {
         Self::Object(Rc::new(object))
     }
 
-    /// A list of texts.
+    /// Creates a list of strings.
     pub fn texts(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         Self::List(List::flat(&Type::Text, texts.into_iter().map(Self::text).collect()))
     }
 
-    /// Its type. What is nothing is of no type in particular.
+    /// Returns the type. Nil and absent values have type [`Type::Any`].
     pub fn type_of(&self) -> Type {
         match self {
             Self::Absent | Self::Nil => Type::Any,
@@ -109,19 +109,19 @@ impl Value {
         }
     }
 
-    /// The object that it is, if it is of that Rust type.
+    /// Returns the object if it has Rust type `T`.
     pub fn downcast<T: Object>(&self) -> Option<&T> {
         let Self::Object(object) = self else { return None };
         let any: &dyn Any = object.as_ref();
         any.downcast_ref()
     }
 
-    /// Whether it is nothing.
+    /// Whether the value is nil or absent.
     pub fn is_nil(&self) -> bool {
         matches!(self, Self::Absent | Self::Nil)
     }
 
-    /// What `if` makes of it: zero and empty are false.
+    /// Returns the truth value for `if`. Zero and empty values are false.
     pub fn is_true(&self) -> bool {
         match self {
             Self::Absent | Self::Nil => false,
@@ -138,7 +138,7 @@ impl Value {
         }
     }
 
-    /// A whole number of any type, if it is one that fits.
+    /// Returns the value as an `i64` if it is an integer in range.
     pub fn whole(&self) -> Option<i64> {
         match self {
             Self::Int(value) | Self::Int64(value) => Some(*value),
@@ -148,7 +148,7 @@ impl Value {
         }
     }
 
-    /// Its height, which is fixed from then on: that of a map at `room`, if it is not higher yet.
+    /// Freezes and returns the nesting height. A map's height is first raised to the given minimum.
     fn settle(&self, room: u8) -> u8 {
         match self {
             Self::List(list) => list.height(),
@@ -159,8 +159,8 @@ impl Value {
     }
 }
 
-/// Whether two values are deeply equal: of one type, with equal parts.
-#[expect(clippy::float_cmp, reason = "as the template asks")]
+/// Whether two values have the same type and are deeply equal.
+#[expect(clippy::float_cmp, reason = "Go compares floats exactly")]
 pub fn same(a: &Value, b: &Value, fuel: &mut Fuel) -> Result<bool, String> {
     fuel.spend(1)?;
     Ok(match (a, b) {

@@ -1,4 +1,4 @@
-//! A world to render templates from: what a recorded case says that there is.
+//! A fake data source for template tests, filled from recorded cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use stead_model::{Items, ServiceRegistration, Timestamp, Variable, VariableKey, 
 use stead_template::data_source::InterfaceAddress;
 use stead_template::{Answer, Known, Place, Settings};
 
-/// What is there. What nobody has set is not known yet.
+/// A fake data source. Data that is not set is pending.
 #[derive(Default)]
 pub(crate) struct World {
     pub environment: BTreeMap<String, String>,
@@ -15,11 +15,11 @@ pub(crate) struct World {
     pub services: Option<BTreeMap<String, Vec<ServiceRegistration>>>,
     pub names: Option<BTreeMap<String, BTreeSet<String>>>,
     pub variables: Option<Vec<Variable>>,
-    /// Whether services and variables that are not there are known not to be.
+    /// Whether missing services and variables are reported as absent rather than pending.
     pub is_complete: bool,
 }
 
-/// Settings without a clock and without a secret.
+/// Returns settings with a zero time and a zero seed.
 pub(crate) fn usual() -> Settings {
     Settings::new(Timestamp::NEVER, [0; 32])
 }
@@ -28,12 +28,12 @@ fn text(json: &Json) -> String {
     json.as_str().unwrap_or_default().to_owned()
 }
 
-/// Texts by their names.
+/// Converts a JSON object to a string map.
 pub(crate) fn texts(json: &Json) -> BTreeMap<String, String> {
     json.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value))).collect()
 }
 
-/// A service as Nomad's API or consul-template writes it.
+/// Parses a service in the JSON of Nomad's API or of consul-template.
 pub(crate) fn service(json: &Json) -> ServiceRegistration {
     let or = |a: &str, b: &str| text(if json[a].is_null() { &json[b] } else { &json[a] });
     ServiceRegistration {
@@ -51,7 +51,7 @@ pub(crate) fn service(json: &Json) -> ServiceRegistration {
     }
 }
 
-/// A variable as Nomad's API writes it.
+/// Parses a variable in the JSON of Nomad's API.
 pub(crate) fn variable(json: &Json) -> Variable {
     let number = |name: &str| json[name].as_u64().unwrap_or_default();
     let time = |name: &str| Timestamp(json[name].as_i64().unwrap_or_default());

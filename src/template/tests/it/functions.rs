@@ -1,4 +1,4 @@
-//! What templates may call: `consul_template.json` and `nomad_functions.json`.
+//! Compares template functions with `consul_template.json` and `nomad_functions.json`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +16,7 @@ fn list<T>(json: &Json, of: impl Fn(&Json) -> T) -> Vec<T> {
     json.as_array().into_iter().flatten().map(of).collect()
 }
 
-/// What a template gave beside what it should have given, if they differ.
+/// Describes the difference between the actual and the recorded result, if any.
 fn difference(case: &Json, given: &Result<Vec<u8>, String>) -> Option<String> {
     let wanted = match (case["out"].as_str(), case["out_base64"].as_str()) {
         (Some(text), _) => Some(text.as_bytes().to_vec()),
@@ -43,7 +43,8 @@ fn functions_give_what_consul_template_gives() {
             let all = services.iter().map(|(name, all)| (name.clone(), list(all, service)));
             all.collect::<BTreeMap<_, _>>()
         });
-        // The recorder named the services that have instances, each with the tags of its first.
+        // The recorder listed only services with instances, each with the tags of its first
+        // instance.
         let names = services.as_ref().map(|services| {
             let named = services.iter().filter(|(name, _)| !name.contains('.'));
             let tags = |all: &Vec<ServiceRegistration>| {
@@ -54,7 +55,7 @@ fn functions_give_what_consul_template_gives() {
         let variables =
             state["nomad_vars"].as_array().map(|all| all.iter().map(variable).collect());
         let environment = texts(&state["env"]);
-        // Where it had variables, it knew that others do not exist.
+        // If the case has variables, all others are known not to exist.
         let is_complete = state["nomad_vars"].is_array();
         let world =
             World { environment, services, names, variables, is_complete, ..World::default() };
@@ -145,7 +146,7 @@ fn templates_give_what_nomad_gives() {
                 (read.as_ref().ok() != wanted.as_ref())
                     .then(|| format!("{template:?}\n    ours:   {read:?}\n    theirs: {wanted:?}"))
             }
-            // Tasks and their events are not decided here.
+            // Task behaviour and events are out of scope here.
             _ => continue,
         };
         report.add(case["name"].as_str().unwrap(), problem);

@@ -1,4 +1,4 @@
-//! No template makes the engine panic, hang or eat the machine.
+//! Checks that no template can make the engine panic, hang or exhaust memory.
 
 use proptest::prelude::*;
 use stead_sys::clock;
@@ -7,7 +7,7 @@ use stead_template::{Settings, render};
 
 use super::fixture::{World, usual};
 
-/// Runs a template that may take fewer steps than usual, so that the tests are quick.
+/// Renders with a reduced step limit, to keep the tests fast.
 fn run(text: &str) -> Result<String, String> {
     run_within(Limits { steps: 500_000, ..Limits::default() }, text)
 }
@@ -46,7 +46,7 @@ fn deep_nesting_is_refused() {
     refused(&format!("{{{{regexMatch `{}` ``}}}}", "(".repeat(N)), "regexp");
 }
 
-/// Runs a template that may call every function, on a small stack.
+/// Renders on a small stack with all functions enabled, and expects a nesting error.
 fn ends_on_a_small_stack(text: &str) {
     let run = || {
         let settings = Settings { denied: Vec::new(), ..usual() };
@@ -83,9 +83,9 @@ fn what_calls_itself_comes_to_an_end() {
 fn maps_that_would_hold_themselves_are_refused() {
     let set =
         |body: &str| format!("{{{{$d := sprig_dict}}}}{{{{$e := sprig_dict}}}}{body}{{{{$d}}}}");
-    refused(&set("{{$_ := sprig_set $d `a` $d}}"), "hold itself");
-    refused(&set("{{$_ := sprig_set $d `a` $e}}{{$_ := sprig_set $e `a` $d}}"), "hold itself");
-    refused(&set("{{$_ := sprig_set $d `a` (sprig_list $d)}}"), "hold itself");
+    refused(&set("{{$_ := sprig_set $d `a` $d}}"), "contain itself");
+    refused(&set("{{$_ := sprig_set $d `a` $e}}{{$_ := sprig_set $e `a` $d}}"), "contain itself");
+    refused(&set("{{$_ := sprig_set $d `a` (sprig_list $d)}}"), "contain itself");
     refused("{{scratch.Set `a` (sprig_list scratch)}}", "nested too deeply");
     refused("{{$l := sprig_list}}{{range 1000}}{{$l = sprig_list $l}}{{end}}", "nested too deeply");
     refused(
@@ -97,7 +97,7 @@ fn maps_that_would_hold_themselves_are_refused() {
             "{{$d := sprig_dict}}{{$e := sprig_dict}}{{$_ := sprig_set $d `e` $e}}{{$_ := sprig_set $e `x` (sprig_dict `y` 1)}}{{$d}}"
         ),
         Ok("map[e:map[x:map[y:1]]]".to_owned()),
-        "a map that is held can still be filled"
+        "a nested map can still be filled"
     );
     assert_eq!(run("{{$d := sprig_dict `a` 1}}{{sprig_merge $d $d}}"), Ok("map[a:1]".to_owned()));
 }
@@ -191,7 +191,7 @@ const SPRIG: &str = "hello upper lower title untitle swapcase snakecase kebabcas
     regexReplaceAllLiteral regexSplit regexQuoteMeta toDate mustToDate unixEpoch mustDateModify ago duration durationRound semver \
     semverCompare urlParse urlJoin encryptAES decryptAES genCA";
 
-/// Values that a careless function could stumble over.
+/// Edge-case argument values.
 const VALUES: [&str; 20] = [
     "nil",
     "true",
@@ -220,10 +220,10 @@ fn names() -> Vec<String> {
     FUNCTIONS.split_whitespace().map(str::to_owned).chain(sprig).collect()
 }
 
-/// Of the calls with two and three arguments, one in so many is tried.
+/// Sampling interval of argument combinations, by argument count.
 const STEPS: [usize; 4] = [1, 1, 3, 61];
 
-/// Whether a function can be called with so many arguments.
+/// Whether the function accepts `count` arguments.
 fn takes(name: &str, count: u32) -> bool {
     let call = format!("{{{{{name}{}}}}}", " nil".repeat(count as usize));
     !run(&call).is_err_and(|error| error.contains("wrong number of args"))
@@ -246,7 +246,7 @@ fn no_arguments_make_a_function_panic() {
     }
 }
 
-/// Pieces that mean something to the engine, so that random texts of them get far into it.
+/// Meaningful fragments, so that random templates get past the lexer.
 const PIECES: &[&str] = &[
     "{{",
     "}}",
@@ -378,7 +378,7 @@ proptest! {
         drop(run(&pieces.concat()));
     }
 
-    /// Formats, patterns, layouts, versions, documents: texts that functions take apart.
+    /// Generates inputs that functions parse: formats, patterns, layouts, versions and documents.
     #[test]
     fn no_text_makes_a_function_panic(
         name in prop::sample::select(names()),

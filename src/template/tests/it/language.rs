@@ -1,4 +1,4 @@
-//! The language, with functions and data of its own: `gotemplate.json`.
+//! Compares the template language with Go's recorded output in `gotemplate.json`.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use stead_template::go::{
 };
 use stead_testkit::{Report, conformance};
 
-/// The functions that the recorder gave to every template.
+/// The functions that the recorder made available to every template.
 struct Recorder;
 
 type Taken = (&'static str, &'static [Type], Option<Type>);
@@ -72,7 +72,7 @@ impl Library for Recorder {
     }
 }
 
-/// The type that a name of Go's stands for. Leaked, since types live as long as the program.
+/// Maps a Go type name to its type.
 fn type_named(name: &str) -> &'static Type {
     match name {
         "string" => &Type::Text,
@@ -88,7 +88,7 @@ fn number(json: &Json) -> f64 {
     json.as_f64().unwrap_or_else(|| json.as_str().unwrap().parse().unwrap())
 }
 
-/// A value of a known type.
+/// Converts JSON to a value of a known type.
 fn typed(of: &Type, json: &Json) -> Value {
     match of {
         Type::Int => Value::Int(json.as_i64().unwrap()),
@@ -105,7 +105,7 @@ fn key(of: &Type, text: &str) -> Key {
     }
 }
 
-/// A value as the table writes it.
+/// Converts a value from the table's JSON encoding.
 fn value(json: &Json) -> Value {
     match json {
         Json::Null => Value::Nil,
@@ -155,7 +155,7 @@ fn special(name: &str, json: &Json) -> Value {
     }
 }
 
-/// What a template gave: its output, or the stage at which it failed and why.
+/// A template's output, or the stage and message of its error.
 type Given = Result<Vec<u8>, (&'static str, String)>;
 
 fn run(case: &Json) -> Given {

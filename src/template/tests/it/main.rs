@@ -1,4 +1,4 @@
-//! Templates give what Go, consul-template and Nomad were recorded to give.
+//! Template tests, including comparisons with recorded output of Go, consul-template and Nomad.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,

@@ -1,4 +1,4 @@
-//! What a template read, what it waits for, and what an error says.
+//! Dependency tracking, error messages and seeded randomness.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ fn rendered(text: &str) -> Rendering {
     render("site.conf", text, &usual(), &world())
 }
 
-/// What was read, in Nomad's words, with how it went.
+/// Returns the dependencies of a template, in Nomad's notation, with their status.
 fn reads(text: &str) -> Vec<(String, Standing)> {
     let rendering = rendered(text);
     rendering.reads.iter().map(|(what, standing)| (what.to_string(), standing)).collect()
@@ -83,11 +83,13 @@ fn errors_say_where_and_what() {
         ("{{if true}}\n", "site.conf:2:1: unexpected end of the template"),
         (
             "{{key \"a\"}}",
-            "site.conf:1:3: at <key \"a\">: error calling key: it needs Consul, and no Consul is configured; `nomadService` reads services of jobs, `nomadVar` what is kept for them",
+            "site.conf:1:3: at <key \"a\">: error calling key: requires Consul, which is not \
+             configured; hint: use `nomadService` for services and `nomadVar` for variables",
         ),
         (
             "{{secret \"a\"}}",
-            "site.conf:1:3: at <secret \"a\">: error calling secret: it needs Vault, and no Vault is configured",
+            "site.conf:1:3: at <secret \"a\">: error calling secret: requires Vault, which is \
+             not configured",
         ),
         (
             "{{plugin \"a\"}}",
@@ -116,8 +118,8 @@ fn files_beside_a_template_are_told_of_and_not_written() {
     let wanted = [file("x", ("me", ""), 0o640, b"bc\n"), file("y", ("", "1"), 0o644, b"d")];
     assert_eq!(told.files, wanted);
     for (odd, why) in [
-        ("{{writeToFile \"x\" \"\" \"\" \"0644\"}}", "as its last argument"),
-        ("{{writeToFile \"x\" \"\" \"\" \"rw\" \"a\"}}", "no permissions"),
+        ("{{writeToFile \"x\" \"\" \"\" \"0644\"}}", "as the last argument"),
+        ("{{writeToFile \"x\" \"\" \"\" \"rw\" \"a\"}}", "invalid permissions"),
         ("{{writeToFile \"x\" \"\" \"\" \"\" \"apend\" \"a\"}}", "neither"),
     ] {
         let error = side(odd).output.unwrap_err().to_string();

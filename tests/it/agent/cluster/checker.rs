@@ -1,34 +1,37 @@
-//! ◆ Whether what clients were told can be true: whether there is one order of all operations in which each answer is right
-//! and nothing comes before what had ended when it began (linearizability; Herlihy and Wing 1990).
+//! Linearizability checker (Herlihy and Wing 1990). It searches for one order of all operations
+//! that explains every response and respects real time.
 //!
-//! Keys are independent, so each is looked at alone. The search is Wing and Gong's as Lowe improved it ("Testing for
-//! linearizability", 2017): it goes through the history once and keeps every state that the servers may be in, with the
-//! operations that are done before their clients were told. No two writes leave the same value, which settles beforehand
-//! what became of writes that were not answered: what somebody found was written before that, and what nobody ever found
-//! makes no difference to anybody.
+//! Keys are independent and are checked separately. The search is Wing and Gong's with Lowe's
+//! improvements ("Testing for linearizability", 2017). It scans the history once and keeps every
+//! possible state, with the operations that took effect before their response.
+//!
+//! Every write has a unique value, which resolves writes without a response in advance. A value
+//! that was read was written before that read, and a value that was never read does not matter.
+//!
+//! Pure: no I/O, clock or randomness.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::history::{Act, Moment, Operation, Told, Value};
 
-/// So many operations before one that cannot be are shown with it.
+/// Number of preceding operations shown with a violation.
 const SHOWN: usize = 16;
 
-/// Why a history cannot be true.
+/// A reason why a history is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Violation {
-    /// A value was written at two indexes: a request was carried out twice, or servers hold different states. With all that was
-    /// told of it.
+    /// A value was written at two indexes: a request ran twice, or the servers diverged. Holds
+    /// every operation on that value.
     Twice(Value, Vec<Operation>),
-    /// A write has no higher index than one that had ended before it began.
+    /// A write's index is not above that of a write that completed before it started.
     Back(Box<[Operation; 2]>),
-    /// What it found was written by nobody, or later.
+    /// A read returned a value that was never written, or written only later.
     Nowhere(Box<Operation>),
-    /// There is no order in which the last of these is right.
+    /// No order explains the last of these operations.
     NoOrder(Vec<Operation>),
 }
 
-/// Looks at a history; its order does not matter.
+/// Checks a history. The order of the slice does not matter.
 pub(super) fn check(history: &[Operation]) -> Result<(), Violation> {
     let indexes = indexes(history)?;
     forward_only(history)?;
@@ -39,7 +42,7 @@ pub(super) fn check(history: &[Operation]) -> Result<(), Violation> {
     keys.into_values().try_for_each(|operations| order(&settle(&operations, &indexes)?))
 }
 
-/// Which value was written at an index, as far as anybody was told.
+/// Maps each index to the value that a response reported for it.
 fn indexes(history: &[Operation]) -> Result<HashMap<u64, Value>, Violation> {
     let mut indexes = HashMap::new();
     let told = |operation: &Operation| match (operation.act, operation.told) {
@@ -59,7 +62,7 @@ fn indexes(history: &[Operation]) -> Result<HashMap<u64, Value>, Violation> {
     Ok(indexes.into_iter().map(|(value, index)| (index, value)).collect())
 }
 
-/// Writes have rising indexes, whatever they are about: one log holds them all.
+/// Checks that write indexes increase in real time across all keys, because they share one log.
 fn forward_only(history: &[Operation]) -> Result<(), Violation> {
     let written = history.iter().filter_map(|operation| match operation.told {
         Told::Written(index) => Some((index, operation)),
@@ -83,7 +86,7 @@ fn forward_only(history: &[Operation]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What an operation does to a key, or says of it.
+/// An operation's effect on a key, or its observation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Effect {
     Put(Value),
@@ -100,7 +103,7 @@ impl Effect {
         }
     }
 
-    /// What is there afterwards.
+    /// Returns the key's value afterwards.
     fn leaves(self) -> Option<Value> {
         match self {
             Self::Put(value) | Self::Swap(_, value) => Some(value),
@@ -109,7 +112,7 @@ impl Effect {
     }
 }
 
-/// An operation that took place, at some moment from when it began until then.
+/// An operation that took effect at some point between its start and `until`.
 #[derive(Debug, Clone, Copy)]
 struct Settled<'a> {
     operation: &'a Operation,
@@ -117,7 +120,7 @@ struct Settled<'a> {
     until: Moment,
 }
 
-/// The operations of one key that took place.
+/// Returns the operations on one key that took effect.
 fn settle<'a>(
     operations: &[&'a Operation],
     indexes: &HashMap<u64, Value>,
@@ -129,7 +132,7 @@ fn settle<'a>(
             Act::Get | Act::GetStale => None,
         })
         .collect();
-    // When each value was found first: until then it was written.
+    // The first read of each value, which bounds the time of its write.
     let mut found: HashMap<Value, Moment> = HashMap::new();
     for operation in operations {
         let Told::Found(Some((value, _))) = operation.told else { continue };
@@ -143,7 +146,7 @@ fn settle<'a>(
         let (written, value) = match operation.act {
             Act::Put(value) => (Effect::Put(value), value),
             Act::Swap(index, value) => (Effect::Swap(indexes.get(&index).copied(), value), value),
-            // It may be old.
+            // A stale read constrains nothing.
             Act::GetStale => return None,
             Act::Get => (Effect::Holds(None), 0),
         };
@@ -157,14 +160,14 @@ fn settle<'a>(
     Ok(settled.collect())
 }
 
-/// What may be so: what the key holds, and which operations are done that have not ended.
+/// A possible state: the key's value, and the in-flight operations that already took effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct Possible {
     there: Option<Value>,
     done: BTreeSet<usize>,
 }
 
-/// Looks for an order of one key's operations.
+/// Searches for a valid order of one key's operations.
 fn order(settled: &[Settled<'_>]) -> Result<(), Violation> {
     let begin = settled.iter().enumerate().map(|(at, one)| (one.operation.began, false, at));
     let end = settled.iter().enumerate().map(|(at, one)| (one.until, true, at));
@@ -191,7 +194,8 @@ fn order(settled: &[Settled<'_>]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What may be so once that operation is done: others that are under way may have been done before it.
+/// Returns the possible states once operation `at` has completed. Other in-flight operations may
+/// precede it.
 fn having_done(
     at: usize,
     possible: HashSet<Possible>,
@@ -226,7 +230,7 @@ mod tests {
 
     use super::*;
 
-    /// Operations on one key, one after another unless told otherwise.
+    /// Builds a history of sequential operations on one key.
     fn history(told: &[(Act, Told)]) -> Vec<Operation> {
         let operation = |(at, (act, told)): (usize, &(Act, Told))| {
             let began = at as u64 * 10;
@@ -248,10 +252,10 @@ mod tests {
         assert_eq!(check(&history(&[FIRST, found(1, 10), SECOND, found(2, 20)])), Ok(()));
         let stale = check(&history(&[FIRST, SECOND, found(1, 10)]));
         assert!(matches!(stale, Err(Violation::NoOrder(shown)) if shown.len() == 3));
-        // One that says that it may be old may be.
+        // A stale read may return the old value.
         let told = (Act::GetStale, found(1, 10).1);
         assert_eq!(check(&history(&[FIRST, SECOND, told])), Ok(()));
-        // While the second is written, both are right, but not to and fro.
+        // During the second write either value is valid, but reads must not go back.
         let mut during = history(&[FIRST, SECOND, found(1, 10), found(2, 20)]);
         during[1].ended = 100;
         assert_eq!(check(&during), Ok(()));
@@ -284,7 +288,7 @@ mod tests {
         assert!(matches!(check(&early), Err(Violation::Nowhere(_))));
     }
 
-    /// What clients of a key that keeps its word are told: each operation is done at once, at a moment of its own.
+    /// Generates a linearizable history in which each operation takes effect at a distinct instant.
     fn honest(wishes: &[(u8, u8, u8, bool)]) -> Vec<Operation> {
         let (mut there, mut is_known, mut history) = (None, true, Vec::new());
         for (at, (kind, before, after, is_told)) in wishes.iter().enumerate() {
@@ -316,7 +320,7 @@ mod tests {
         ) {
             let mut history = honest(&wishes);
             prop_assert_eq!(check(&history), Ok(()));
-            // One more, after all: it finds what was there before the last write began.
+            // Append a read that returns a value older than the last write.
             let written = |one: &Operation| match (one.act, one.told) {
                 (Act::Put(value) | Act::Swap(_, value), Told::Written(index)) => Some((value, index)),
                 _ => None,

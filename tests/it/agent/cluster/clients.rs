@@ -1,4 +1,4 @@
-//! ◇ Clients that write and read without a pause, each on one machine, and note what they are told.
+//! Clients that continuously write and read on one host each, and record every response.
 
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
@@ -12,19 +12,18 @@ use serde_json::{Value as Json, json};
 use super::history::{Act, Moment, Operation, Told, Value, Version};
 use super::rng::Dice;
 
-/// How long a client waits for an answer. Then it goes on, and never learns what became of it.
+/// Request timeout. The outcome of a request that times out is unknown.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two questions of one client, so that the machine has time for the servers too.
+/// Pause between a client's requests, which leaves CPU time for the servers.
 const BREATH: Duration = Duration::from_millis(8);
 /// Keys that all clients write to.
 const SHARED: [&str; 6] = ["var/a", "var/b", "var/c", "var/d", "job/a", "job/b"];
 
-/// What all clients share.
+/// State shared by all clients.
 pub(super) struct Notebook {
     start: Instant,
     last_value: AtomicU64,
     is_over: AtomicBool,
-    /// Locked for moments only.
     history: Mutex<Vec<Operation>>,
 }
 
@@ -38,7 +37,7 @@ impl Notebook {
         self.start.elapsed().as_nanos().try_into().unwrap()
     }
 
-    /// Lets all clients end after their next answer.
+    /// Stops each client after its current request.
     pub(super) fn close(&self) {
         self.is_over.store(true, Ordering::Relaxed);
     }
@@ -48,14 +47,14 @@ impl Notebook {
     }
 }
 
-/// A client. It is on the machine whose network its thread is in.
+/// A client. It talks to the agent in its thread's network namespace.
 pub(super) struct Client<'a> {
     pub number: usize,
     pub notebook: &'a Notebook,
 }
 
 impl Client<'_> {
-    /// Asks this and that until the notebook is closed.
+    /// Sends random requests until the recorder is closed.
     pub(super) fn work(&self, mut dice: Dice) {
         let mut seen: HashMap<&str, u64> = HashMap::new();
         while !self.notebook.is_over.load(Ordering::Relaxed) {
@@ -67,7 +66,7 @@ impl Client<'_> {
                 3..5 => self.ask(key, Act::Swap(last, value)),
                 5..8 => self.ask(key, Act::Get),
                 8 => self.ask(key, Act::GetStale),
-                // Nobody else writes there: if it is lost, nothing hides it.
+                // No other write goes to this key, so a lost write cannot be masked.
                 _ => self.ask(&format!("var/once/{value}"), Act::Put(value)),
             };
             match told {
@@ -80,7 +79,7 @@ impl Client<'_> {
         }
     }
 
-    /// Asks, and notes what was told.
+    /// Sends a request and records its outcome.
     pub(super) fn ask(&self, key: &str, act: Act) -> Told {
         let began = self.notebook.now();
         let told = answer(key, act).unwrap_or(Told::Nothing);
@@ -92,7 +91,7 @@ impl Client<'_> {
     }
 }
 
-/// What the agent on this machine says. Nothing when it says nothing, or nothing that helps.
+/// Performs an operation on the local agent. Returns `None` if the outcome is unknown.
 fn answer(key: &str, act: Act) -> Option<Told> {
     let (kind, name) = key.split_once('/').unwrap();
     if kind == "var" { ask_variable(name, act) } else { ask_job(name, act) }
@@ -122,7 +121,7 @@ fn ask_variable(name: &str, act: Act) -> Option<Told> {
     }
 }
 
-/// A job that runs nothing, and has the value in its metadata.
+/// Uses a job with no instances, which stores the value in its metadata.
 fn ask_job(name: &str, act: Act) -> Option<Told> {
     let put = |value: Value, index: Option<u64>| {
         let task = json!({ "Name": "t", "Driver": "raw_exec", "Config": { "command": "true" } });
@@ -149,7 +148,7 @@ fn ask_job(name: &str, act: Act) -> Option<Told> {
             Some(Told::Found(Some(version(&body["Meta"]["value"], &body["JobModifyIndex"])?)))
         }
         (Act::Get | Act::GetStale, 404) => Some(Told::Found(None)),
-        // Of a job that was not swapped it is not told what it is now.
+        // A failed job swap does not report the current value.
         _ => None,
     }
 }
@@ -158,7 +157,7 @@ fn version(value: &Json, index: &Json) -> Option<Version> {
     Some((value.as_str()?.parse().ok()?, index.as_u64()?))
 }
 
-/// One request on a connection of its own: the status, and the JSON if there was any.
+/// Sends one request on a new connection. Returns the status and the JSON body, if any.
 pub(super) fn ask(method: &str, target: &str, body: &str) -> Option<(u16, Json)> {
     let deadline = Instant::now() + PATIENCE;
     let address = (Ipv4Addr::LOCALHOST, 4646).into();

@@ -1,44 +1,45 @@
-//! ◆ What clients did, when, and what they were told.
+//! The recorded history: each client request with its timing and outcome.
+//! Pure: no I/O, clock or randomness.
 
-/// Nanoseconds since the run began.
+/// Nanoseconds since the start of the run.
 pub(super) type Moment = u64;
 
-/// What a write leaves. No two writes leave the same.
+/// A written value. Every write has a unique one.
 pub(super) type Value = u64;
 
-/// What was found: the value, and the index that the servers wrote it at.
+/// A value and the index at which it was written.
 pub(super) type Version = (Value, u64);
 
-/// What a client asked for.
+/// A client request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Act {
-    /// Whatever is there, this takes its place.
+    /// Unconditional write.
     Put(Value),
-    /// The same, but only if what is there was written at that index; 0 for nothing.
+    /// Compare-and-swap on the index of the current value, or on 0 if the key is absent.
     Swap(u64, Value),
-    /// What is there now.
+    /// Default read.
     Get,
-    /// What is there, or was a while ago.
+    /// Read with `?stale`.
     GetStale,
 }
 
-/// What it was told.
+/// Outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Told {
-    /// It was written, at that index.
+    /// The value was written at this index.
     Written(u64),
-    /// This is there; of a swap, that it was not done.
+    /// The current version. For a swap, this means that it failed.
     Found(Option<Version>),
-    /// Nothing that helps. What it asked for was done, will be done, or never.
+    /// No usable response. The request may have taken effect, may do so later, or never.
     Nothing,
 }
 
-/// One question and its answer.
+/// One request and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Operation {
-    /// Which client, for people.
+    /// Client number, for diagnostics.
     pub client: usize,
-    /// What it is about. Keys have nothing to do with each other.
+    /// Keys are independent of each other.
     pub key: String,
     pub act: Act,
     pub told: Told,

@@ -1,11 +1,17 @@
-//! Three servers keep their word whatever befalls them: what was acknowledged stays, and who reads finds the newest.
+//! Linearizability test of a three-server cluster under faults.
 //!
-//! Clients on all machines write and read variables and jobs while servers are killed, stopped, cut off, moved, and made
-//! one and three ([`nemesis`]). What they were told must be possible for a single box that never fails ([`checker`]). That
-//! holds for default reads, on whichever server; reads with `?stale` may be old, but show only what was agreed on.
+//! Clients on all hosts write and read variables and jobs while [`nemesis`] kills, pauses,
+//! partitions, moves and resizes the servers. [`checker`] then verifies that a single server
+//! without failures could have produced every response. That applies to default reads on any
+//! server. Reads with `?stale` may be old, but must return only committed values.
 //!
-//! A longer run by hand: `STEAD_TEST_CLUSTER_SECONDS=60 STEAD_TEST_CLUSTER_SEED=7 cargo test --test it keep_their_word`.
-//! The seed repeats what befalls them and what clients ask, as far as time allows.
+//! For a longer run:
+//!
+//! ```sh
+//! STEAD_TEST_CLUSTER_SECONDS=60 STEAD_TEST_CLUSTER_SEED=7 cargo test --test it linearizable
+//! ```
+//!
+//! The seed repeats the faults and the requests, apart from timing.
 
 mod checker;
 mod clients;
@@ -26,14 +32,14 @@ use super::harness::{Agent, Lan};
 use super::resize::{JOINS, leader};
 use crate::e2e::eventually;
 
-/// So many clients work at once, as many on each machine.
+/// Concurrent clients, spread evenly over the hosts.
 const CLIENTS: usize = 6;
 
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
-/// Three servers that vote.
+/// Starts three voting servers.
 pub(super) fn three(lan: &Lan) -> Vec<Agent> {
     let mut servers = vec![lan.server(), lan.agent("server", JOINS), lan.agent("server", JOINS)];
     servers[1..].iter_mut().for_each(Agent::launch);
@@ -41,7 +47,7 @@ pub(super) fn three(lan: &Lan) -> Vec<Agent> {
     servers
 }
 
-/// Ends the clients, also when the test fails.
+/// Stops the clients on drop, also when the test fails.
 struct Closing<'a>(&'a Notebook);
 
 impl Drop for Closing<'_> {
@@ -86,7 +92,7 @@ fn three_servers_keep_their_word() {
         server.on(|| {
             for (_, key) in mine {
                 let find = || Some(client.ask(key, Act::Get)).filter(|told| *told != Told::Nothing);
-                eventually("all is answered again", find);
+                eventually("the final read succeeds", find);
             }
         });
     }
@@ -99,9 +105,9 @@ fn three_servers_keep_their_word() {
     catches_what_is_planted(history);
 }
 
-/// Not a test but a measurement, with a number of rounds: for how long is nothing written when the leader is killed?
+/// Measures how long writes are unavailable after the leader is killed.
 #[test]
-#[ignore = "it measures"]
+#[ignore = "measurement, not a test"]
 fn how_long_writes_wait_for_another_leader() {
     let Some(lan) = Lan::new("how_long_writes_wait_for_another_leader") else { return };
     let mut servers = three(&lan);
@@ -109,16 +115,16 @@ fn how_long_writes_wait_for_another_leader() {
     let is_written = || ask("PUT", "/v1/var/a", body).is_some_and(|(status, _)| status == 200);
     let mut waits = Vec::new();
     for _ in 0..setting("STEAD_TEST_CLUSTER_KILLS").unwrap_or(20) {
-        let leads = eventually("all know the same leader", || {
+        let leads = eventually("all servers report the same leader", || {
             let known = servers.iter().map(leader).collect::<Option<BTreeSet<_>>>()?;
             let leads = |server: &Agent| known.len() == 1 && known.contains(&server.address);
             servers.iter().position(leads)
         });
         let asked = (leads + 1) % servers.len();
-        servers[asked].on(|| eventually("all is well", || is_written().then_some(())));
+        servers[asked].on(|| eventually("writes succeed", || is_written().then_some(())));
         servers[leads].kill();
         let killed = Instant::now();
-        servers[asked].on(|| eventually("somebody else leads", || is_written().then_some(())));
+        servers[asked].on(|| eventually("a new leader accepts writes", || is_written().then_some(())));
         waits.push(killed.elapsed());
         servers[leads].launch();
     }
@@ -127,7 +133,7 @@ fn how_long_writes_wait_for_another_leader() {
     eprintln!("{} kills: p50 {:?}, p90 {:?}, p99 {:?}", waits.len(), at(50), at(90), at(99));
 }
 
-/// Waits until every server has the same rows, written at the same indexes.
+/// Waits until every server has the same rows with the same indexes.
 fn hold_the_same(servers: &[Agent]) {
     for path in ["/v1/vars?stale", "/v1/jobs?stale"] {
         eventually(&format!("all servers have the same {path}"), || {
@@ -138,21 +144,21 @@ fn hold_the_same(servers: &[Agent]) {
     }
 }
 
-/// How much was asked and answered.
+/// Prints the operation counts and asserts that some write succeeded.
 fn tell(history: &[Operation]) {
     let count = |is: fn(&Operation) -> bool| history.iter().filter(|one| is(one)).count();
     let written = count(|one| matches!(one.told, Told::Written(_)));
     let unanswered = count(|one| one.told == Told::Nothing);
     eprintln!(
-        "{} operations, {written} writes acknowledged, {unanswered} not answered",
+        "{} operations, {written} writes acknowledged, {unanswered} without a response",
         history.len()
     );
     assert!(written > 0);
 }
 
-/// The same history, but with a write lost at the end, and with an old answer: neither is believed.
+/// Plants a lost write and a stale read in the history, and asserts that the checker rejects each.
 fn catches_what_is_planted(history: Vec<Operation>) {
-    // Of a write that nobody acknowledged it would be right not to find it.
+    // Use an acknowledged write, because an unacknowledged one may legitimately be lost.
     let written: BTreeSet<u64> = history
         .iter()
         .filter_map(|one| if let Told::Written(index) = one.told { Some(index) } else { None })

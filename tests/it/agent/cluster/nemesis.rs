@@ -1,4 +1,4 @@
-//! Whoever wishes the servers ill: kills, stops, cuts off and moves them, and has their number changed, while clients work.
+//! Fault injector: kills, pauses, partitions, moves and resizes the servers while clients run.
 
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
@@ -11,43 +11,43 @@ use crate::agent::harness::{Agent, Lan};
 use crate::agent::resize::{JOINS, leader, move_to};
 use crate::e2e::eventually;
 
-/// Which server it befalls.
+/// The server that a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Whom {
-    /// The one that leads, whichever that is.
+    /// The current leader.
     Leader,
     Place(usize),
 }
 
-/// What befalls a server, for a while.
+/// A temporary fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// Its process is killed.
+    /// SIGKILL.
     Kill,
-    /// Its process stands still, and does not notice.
+    /// SIGSTOP.
     Pause,
-    /// It reaches nobody.
+    /// Disconnects the server from all others.
     Unplug,
-    /// It does not reach the next, while the third reaches both.
+    /// Disconnects the server from the next one, while the third reaches both.
     Part,
-    /// It is killed and comes back at another address.
+    /// Kills the server and restarts it at another address.
     Move,
-    /// It is asked to lead.
+    /// Transfers leadership to the server.
     Lead,
 }
 
-/// What comes next.
+/// One round of faults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Turn {
     pub faults: Vec<(Fault, Whom)>,
-    /// So many servers are to vote, from now on.
+    /// New number of voters.
     pub voters: Option<&'static str>,
     pub lasts: Duration,
-    /// Then all is well for so long.
+    /// Fault-free time after the round.
     pub rests: Duration,
 }
 
-/// What the dice say.
+/// Draws a random round.
 pub(super) fn turn(dice: &mut Dice) -> Turn {
     let mut befall = || {
         let whom = match dice.below(2) {
@@ -65,7 +65,8 @@ pub(super) fn turn(dice: &mut Dice) -> Turn {
         (fault, whom)
     };
     let mut faults = vec![befall(), befall()];
-    // Two at once are many for three; and who moves must be found again by the others.
+    // Mostly inject one fault. A move is always alone, so that the others can find the server
+    // again.
     if dice.below(3) > 0 || faults.iter().any(|(fault, _)| *fault == Fault::Move) {
         faults.truncate(1);
     }
@@ -79,7 +80,7 @@ pub(super) fn turn(dice: &mut Dice) -> Turn {
     Turn { faults, voters, lasts, rests }
 }
 
-/// Lets time pass. Threads that end may wake this one.
+/// Sleeps for the full duration, despite spurious wake-ups.
 fn wait(lasts: Duration) {
     let end = Instant::now() + lasts;
     while let Some(left) = end.checked_duration_since(Instant::now()) {
@@ -87,19 +88,19 @@ fn wait(lasts: Duration) {
     }
 }
 
-/// The servers, and what is wrong with them.
+/// Injects faults into the servers.
 pub(super) struct Nemesis<'a> {
     pub lan: &'a Lan,
     pub servers: &'a mut [Agent],
     pub start: Instant,
-    /// How often a server was given another address.
+    /// Number of address changes so far.
     pub moves: u8,
-    /// `operator grow`, as long as it runs.
+    /// The running `operator grow` command.
     pub growing: Option<Child>,
 }
 
 impl Nemesis<'_> {
-    /// Does it, lets it last, and puts everything right again.
+    /// Injects the round's faults, waits, and repairs them.
     pub(super) fn take(&mut self, turn: &Turn) {
         let started = Instant::now();
         if let Some(voters) = turn.voters {
@@ -127,7 +128,7 @@ impl Nemesis<'_> {
         wait(turn.rests);
     }
 
-    /// Ends a command that changes the voters, if one still runs. What it began goes on without it.
+    /// Kills a running `operator grow`. A change that it started still completes.
     pub(super) fn let_go(&mut self) {
         if let Some(mut growing) = self.growing.take() {
             growing.kill().unwrap_or_default();
@@ -138,7 +139,7 @@ impl Nemesis<'_> {
     fn place(&self, whom: Whom) -> usize {
         match whom {
             Whom::Place(place) => place,
-            Whom::Leader => eventually("somebody leads", || {
+            Whom::Leader => eventually("there is a leader", || {
                 let leader = self.servers.iter().find_map(leader)?;
                 self.servers.iter().position(|server| server.address == leader)
             }),
@@ -155,7 +156,7 @@ impl Nemesis<'_> {
                 let server = &self.servers[place];
                 let to = format!("address={}:4647", server.address);
                 let path = format!("/v1/operator/raft/transfer-leadership?{to}");
-                // It may have no vote, or not even hear it.
+                // The request may fail: the server may be a learner or unreachable.
                 server.on(|| ask("PUT", &path, ""));
             }
             Fault::Move => {
@@ -178,7 +179,7 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Whether two that are next to each other have a way that leads nowhere.
+    /// Adds or removes blackhole routes between a server and the next one.
     fn route(&self, change: &str, place: usize) {
         let pair = [&self.servers[place], &self.servers[(place + 1) % self.servers.len()]];
         for [one, other] in [pair, [pair[1], pair[0]]] {

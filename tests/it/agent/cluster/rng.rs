@@ -1,4 +1,4 @@
-//! ◆ Chance that can be repeated: the same seed throws the same.
+//! Seeded random generator for repeatable runs. Pure: no I/O, clock or randomness.
 
 /// `SplitMix64` (Steele, Lea and Flood 2014).
 #[derive(Debug, Clone)]
@@ -17,7 +17,7 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from 0, below `end`.
+    /// Returns a number in `0..end`.
     pub(super) fn below(&mut self, end: u64) -> u64 {
         self.throw() % end
     }
@@ -26,7 +26,7 @@ impl Dice {
         all[usize::try_from(self.below(all.len() as u64)).unwrap()]
     }
 
-    /// Dice for somebody else.
+    /// Derives an independent generator.
     pub(super) fn split(&mut self) -> Self {
         Self(self.throw())
     }
